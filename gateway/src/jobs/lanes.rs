@@ -66,7 +66,7 @@ mod tests {
 
     use super::*;
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn the_position_never_passes_a_failed_item_and_its_key_stops() {
         let lanes = [vec![0, 2, 5], vec![1], vec![4]];
         let lanes = lanes.map(|lane| lane.into_iter().map(|index| (index, index)).collect());
@@ -87,7 +87,7 @@ mod tests {
         assert_eq!((position, visited.into_inner()), (2, vec![0, 1, 4, 2]));
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_stop_lets_the_steps_in_flight_finish() {
         let lanes = (0..40).map(|index| VecDeque::from([(index, ())]));
         let (stop, mut position) = (CancellationToken::new(), 0);

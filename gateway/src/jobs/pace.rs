@@ -52,37 +52,20 @@ impl Drop for ClientRequest {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::atomic::AtomicU64;
+    use enfilade_core::testing::TestClock;
 
     use super::*;
 
-    struct SteppedClock(AtomicU64);
-
-    #[async_trait::async_trait]
-    impl Clock for SteppedClock {
-        fn now(&self) -> Duration {
-            Duration::from_millis(self.wall_ms())
-        }
-
-        fn wall_ms(&self) -> u64 {
-            self.0.load(Ordering::Relaxed)
-        }
-
-        async fn sleep(&self, time: Duration) {
-            self.0.fetch_add(time.as_millis() as u64, Ordering::Relaxed);
-        }
-    }
-
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn jobs_wait_for_clients_outside_their_share() {
-        let (pacer, clock) = (Pacer::default(), SteppedClock(AtomicU64::new(7400)));
-        assert_eq!(pacer.wait(&clock, 25).await, Duration::ZERO);
+        let (pacer, clock) = (Pacer::default(), TestClock::at(7400));
+        assert_eq!(pacer.wait(&*clock, 25).await, Duration::ZERO);
         let request = pacer.request();
-        assert_eq!(pacer.wait(&clock, 25).await, Duration::from_millis(600));
-        assert_eq!(pacer.wait(&clock, 25).await, Duration::ZERO);
+        assert_eq!(pacer.wait(&*clock, 25).await, Duration::from_millis(600));
+        assert_eq!(pacer.wait(&*clock, 25).await, Duration::ZERO);
         clock.sleep(Duration::from_millis(250)).await;
-        assert_eq!(pacer.wait(&clock, 50).await, Duration::ZERO);
+        assert_eq!(pacer.wait(&*clock, 50).await, Duration::ZERO);
         drop(request);
-        assert_eq!(pacer.wait(&clock, 25).await, Duration::ZERO);
+        assert_eq!(pacer.wait(&*clock, 25).await, Duration::ZERO);
     }
 }

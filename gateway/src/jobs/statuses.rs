@@ -170,7 +170,7 @@ mod tests {
         }
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn idle_reads_do_not_grow_with_the_partitions() {
         for partitions in [1, 2, 20] {
             let mut rig = Rig::new(partitions).await;
@@ -178,14 +178,14 @@ mod tests {
         }
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_task_that_time_makes_due_costs_only_its_partition() {
         let mut rig = Rig::new(20).await;
         rig.rest = Duration::from_secs(5);
         assert_eq!(rig.reads(100).await, 20);
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_new_entry_a_split_and_an_invalidation_are_seen_in_the_next_round() {
         let mut rig = Rig::new(3).await;
         let blob = Blob {

@@ -61,14 +61,14 @@ pub(super) async fn wait_in_turn<T>(
 
 #[cfg(test)]
 mod tests {
+    use enfilade_core::env::Env;
     use futures::{FutureExt, poll};
 
     use super::*;
-    use crate::path::tests::clock::pausable_env;
 
     #[tokio::test(start_paused = true)]
     async fn a_transfer_that_waits_long_passes_its_turn_on() {
-        let (admission, env) = (Admission::new(), pausable_env(1));
+        let (admission, env) = (Admission::new(), Env::seeded(1));
         let mut turn = Some(admission.admit(100, 100).await);
         wait_in_turn(&*env.clock, &mut turn, env.clock.sleep(TURN_MAX / 2)).await;
         assert!(turn.is_some());
@@ -76,7 +76,7 @@ mod tests {
         assert!(wait_in_turn(&*env.clock, &mut turn, next).await.is_some());
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn transfers_beyond_the_capacity_wait_and_start_in_order() {
         let admission = Admission::new();
         let first = admission.admit(60, 100).await;

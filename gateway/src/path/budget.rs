@@ -275,10 +275,10 @@ fn count(bytes: usize) -> i64 {
 
 #[cfg(test)]
 mod tests {
+    use enfilade_core::env::Env;
     use futures::future::join_all;
 
     use super::*;
-    use crate::path::tests::clock::pausable_env;
 
     fn budget(bytes: u64) -> Budget {
         Budget::new(bytes, IntGauge::new("leased", "Leased bytes").unwrap())
@@ -299,7 +299,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_request_waits_for_its_turn_as_long_as_the_queue_advances() {
-        let (budget, env) = (budget(1), pausable_env(1));
+        let (budget, env) = (budget(1), Env::seeded(1));
         let second = Duration::from_secs(1);
         let request = || async {
             let lease = budget.lease_in_turn(&*env.clock, 1, 3 * second).await;

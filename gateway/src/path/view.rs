@@ -324,11 +324,11 @@ impl VolumeCache {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::path::tests::{Cluster, profile, until};
+    use crate::path::tests::{Cluster, profile};
     use enfilade_core::api::document::{DocumentEdit, DocumentKey};
     use enfilade_core::api::root::RootCommand;
+    use enfilade_core::testing::eventually;
     use enfilade_placement::Profile;
-    use std::sync::atomic::Ordering;
 
     fn volume(id: u64, epoch: u64) -> Arc<Volume> {
         Arc::new(Volume {
@@ -388,7 +388,7 @@ mod tests {
         );
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_view_that_is_not_confirmed_in_time_is_refused_until_it_is_again() {
         let cluster = Cluster::bare(profile("2+1"), 3, |_| {}).await;
         let settings = ViewSettings {
@@ -399,19 +399,19 @@ mod tests {
         };
         let view = View::start(settings, Env::real(), cluster.metadata.clone());
         assert!(view.fresh().is_err());
-        until(|| view.fresh().is_ok()).await;
-        cluster.metadata.silent.store(true, Ordering::SeqCst);
-        until(|| view.fresh().is_err()).await;
+        eventually(async || view.fresh().is_ok()).await;
+        cluster.metadata.set_silent(true);
+        eventually(async || view.fresh().is_err()).await;
         assert!(view.root().revision > 0);
-        cluster.metadata.silent.store(false, Ordering::SeqCst);
-        until(|| view.fresh().is_ok()).await;
+        cluster.metadata.set_silent(false);
+        eventually(async || view.fresh().is_ok()).await;
     }
 
     /// PROTOCOLS 6.
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_request_waits_through_an_election_and_not_for_ever() {
         let cluster = Cluster::bare(profile("2+1"), 3, |_| {}).await;
-        cluster.metadata.silent.store(true, Ordering::SeqCst);
+        cluster.metadata.set_silent(true);
         let view = |lease| {
             let settings = ViewSettings {
                 lease,
@@ -423,14 +423,14 @@ mod tests {
         let patient = view(Duration::from_secs(60));
         let election = async {
             tokio::time::sleep(Duration::from_millis(50)).await;
-            cluster.metadata.silent.store(false, Ordering::SeqCst);
+            cluster.metadata.set_silent(false);
         };
         let (root, ()) = tokio::join!(patient.wait_fresh(), election);
         assert!(root.unwrap().revision > 0);
     }
 
     /// PROTOCOLS 6.
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_root_state_is_never_published_before_its_documents() {
         let cluster = Cluster::bare(profile("2+1"), 3, |_| {}).await;
         let key = DocumentKey::cluster("user", "alice");
@@ -451,11 +451,11 @@ mod tests {
         }
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn changes_are_heard_and_volumes_that_left_the_view_are_asked_for() {
         let cluster = Cluster::bare(profile("2+1"), 3, |_| {}).await;
         let opened = cluster.open(0, &[]).await;
-        until(|| cluster.view.root().volumes.contains_key(&opened.id)).await;
+        eventually(async || cluster.view.root().volumes.contains_key(&opened.id)).await;
         cluster
             .root(RootCommand::SealVolume {
                 volume: opened.id,
@@ -471,14 +471,14 @@ mod tests {
                 bytes: 1,
             })
             .await;
-        until(|| !cluster.view.root().volumes.contains_key(&opened.id)).await;
+        eventually(async || !cluster.view.root().volumes.contains_key(&opened.id)).await;
         let sealed = cluster.view.volume(opened.id).await.unwrap().unwrap();
         assert_eq!(
             (sealed.epoch, sealed.members.clone()),
             (epoch, opened.members)
         );
         assert_eq!(cluster.view.volume(VolumeId::new(99)).await.unwrap(), None);
-        cluster.metadata.silent.store(true, Ordering::SeqCst);
+        cluster.metadata.set_silent(true);
         assert_eq!(cluster.view.volume(opened.id).await.unwrap(), Some(sealed));
         assert!(cluster.view.volume_after(opened.id, epoch).await.is_err());
     }

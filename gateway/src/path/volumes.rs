@@ -342,21 +342,22 @@ impl<T: Copy + Eq + Hash + Ord> ExclusionList<T> {
 
 #[cfg(test)]
 mod tests {
+    use enfilade_core::testing::fast_forward;
+
     use super::*;
-    use crate::path::tests::clock::pausable_env;
     use crate::path::tests::{Cluster, profile};
 
     fn chooser(cluster: &Cluster) -> Arc<Volumes> {
         let (metadata, view) = (cluster.metadata.clone(), Arc::clone(&cluster.view));
         Arc::new(Volumes::new(
-            pausable_env(5),
+            Env::seeded(5),
             metadata,
             view,
             Duration::from_millis(50),
         ))
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn the_less_loaded_of_two_volumes_is_chosen_most_of_the_time() {
         let cluster = Cluster::bare(profile("2+1"), 6, |_| {}).await;
         let (busy, idle) = (cluster.open(0, &[]).await, cluster.open(3, &[]).await);
@@ -384,7 +385,7 @@ mod tests {
         assert_eq!(volumes.table.load().in_flight(), 0);
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn writers_are_spread_over_all_volumes_without_a_pass_over_them() {
         let cluster = Cluster::bare(profile("2+1"), 24, |_| {}).await;
         for first in (0..24).step_by(3) {
@@ -412,14 +413,14 @@ mod tests {
         assert_eq!(volumes.table.load().in_flight(), 0);
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn what_failed_is_passed_over_for_a_while() {
         let cluster = Cluster::bare(profile("2+1"), 6, |_| {}).await;
         let (bad, good) = (cluster.open(0, &[]).await, cluster.open(3, &[]).await);
         let beside = cluster.open(1, &[]).await;
         cluster.view.refresh().await.unwrap();
         let volumes = chooser(&cluster);
-        tokio::time::pause();
+        fast_forward();
         // The drive is a member of two of the volumes, so that only one is left.
         volumes.failed(&bad, bad.members[1], Fault::Overloaded);
         assert!(!volumes.still_usable(&bad) && !volumes.still_usable(&beside));
@@ -447,7 +448,7 @@ mod tests {
     }
 
     /// PROTOCOLS 14: what is back is written to at once.
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_drive_that_was_attached_anew_is_passed_over_no_more() {
         let cluster = Cluster::bare(profile("2+1"), 3, |_| {}).await;
         let volume = cluster.open(0, &[]).await;
@@ -473,7 +474,7 @@ mod tests {
         assert!(volumes.still_usable(&volume));
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_drive_that_is_not_present_takes_its_volumes_out() {
         let cluster = Cluster::bare(profile("2+1"), 3, |_| {}).await;
         let volume = cluster.open(0, &[]).await;

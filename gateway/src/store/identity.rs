@@ -345,7 +345,7 @@ mod tests {
     use super::*;
     use crate::path::tests::{Cluster, profile};
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_change_neither_reloads_nor_clones_the_directory() {
         let cluster = Cluster::bare(profile("2+1"), 3, |_| {}).await;
         let (cache, env) = (DocumentCache::new(cluster.metadata.clone()), Env::real());

@@ -8,7 +8,7 @@ use crate::policies::{put_policy, statement};
 use crate::support::client::{ACCESS_KEY, call};
 use crate::support::cluster::{Cluster, account_id};
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_account_lists_and_uses_only_its_own_buckets() {
     let cluster = Cluster::start().await;
     let (root, tenant) = (
@@ -26,7 +26,7 @@ async fn an_account_lists_and_uses_only_its_own_buckets() {
     tenant.send(head(ACCESS_KEY)).await.expect(403);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_bucket_is_created_with_all_its_options_or_not_at_all() {
     let cluster = Cluster::start().await;
     let root = cluster.client();
@@ -76,7 +76,7 @@ async fn a_bucket_is_created_with_all_its_options_or_not_at_all() {
     root.anonymous(call("GET", "/bucket")).await.expect(403);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_bucket_of_a_renamed_root_user_keeps_its_owner_through_the_upgrade() {
     let cluster = Cluster::at_level_1().await;
     let command = RootCommand::CreateBucket {
@@ -101,7 +101,7 @@ async fn a_bucket_of_a_renamed_root_user_keeps_its_owner_through_the_upgrade() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn level_1_serves_what_it_did_and_names_the_upgrade_for_the_rest() {
     let cluster = Cluster::at_level_1().await;
     let root = cluster.client();

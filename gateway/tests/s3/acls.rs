@@ -30,7 +30,7 @@ fn block(setting: &str) -> Call {
         ))
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn each_permission_allows_its_own_operations() {
     let cluster = Cluster::start().await;
     let (root, partner) = (
@@ -63,7 +63,7 @@ async fn each_permission_allows_its_own_operations() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_acl_round_trips_and_an_invalid_one_changes_nothing() {
     let cluster = Cluster::start().await;
     let root = cluster.bucket("bucket").await;
@@ -93,7 +93,7 @@ async fn an_acl_round_trips_and_an_invalid_one_changes_nothing() {
     assert_eq!(root.send(acl("GET", "/bucket")).await.text(), xml);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_writer_owns_an_object_unless_ownership_controls_say_otherwise() {
     let cluster = Cluster::start().await;
     let (root, partner) = (
@@ -145,7 +145,7 @@ async fn the_writer_owns_an_object_unless_ownership_controls_say_otherwise() {
         .refused(400, "MalformedXML");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn overwriting_or_copying_an_object_does_not_carry_its_acl_over() {
     let cluster = Cluster::start().await;
     let root = cluster.bucket("bucket").await;
@@ -168,7 +168,7 @@ async fn overwriting_or_copying_an_object_does_not_carry_its_acl_over() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn each_setting_of_the_public_access_block_has_its_effect() {
     let cluster = Cluster::start().await;
     let root = cluster.bucket("bucket").await;

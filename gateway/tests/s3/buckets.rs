@@ -3,7 +3,7 @@
 use crate::support::client::call;
 use crate::support::cluster::Cluster;
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_bucket_is_made_once_found_listed_and_deleted_when_empty() {
     let cluster = Cluster::start().await;
     let client = cluster.client();
@@ -59,7 +59,7 @@ async fn a_bucket_is_made_once_found_listed_and_deleted_when_empty() {
         .expect(200);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn names_that_are_no_bucket_names_are_refused() {
     let cluster = Cluster::start().await;
     let client = cluster.client();
@@ -71,7 +71,7 @@ async fn names_that_are_no_bucket_names_are_refused() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn another_owner_than_expected_is_denied() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("bucket").await;
@@ -79,7 +79,7 @@ async fn another_owner_than_expected_is_denied() {
     client.send(put).await.refused(403, "AccessDenied");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn many_objects_are_deleted_at_once_with_each_error_by_itself() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("bucket").await;
@@ -115,7 +115,7 @@ async fn many_objects_are_deleted_at_once_with_each_error_by_itself() {
     assert_eq!(answer.elements("Deleted").len(), 1000);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn malformed_xml_is_told() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("bucket").await;
@@ -133,7 +133,7 @@ async fn malformed_xml_is_told() {
     client.head("/other").await.expect(404);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn creating_a_bucket_again_keeps_its_objects_and_fails_outside_the_classic_region() {
     for (region, status) in [("us-east-1", 200), ("eu-west-1", 409)] {
         let cluster = Cluster::with(|settings| settings.s3.region = region.to_owned()).await;

@@ -59,7 +59,7 @@ fn counter(cluster: &Cluster, name: &str) -> u64 {
     family.unwrap().get_metric()[0].get_counter().get_value() as u64
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn clients_see_their_own_bytes_lengths_and_digests() {
     let (cluster, client) = start().await;
     let body = digits(20 * FRAME + 7, 1);
@@ -91,7 +91,7 @@ async fn clients_see_their_own_bytes_lengths_and_digests() {
     assert!(fetched < stored / 19, "{fetched} of {stored}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn incompressible_and_tiny_bodies_have_the_records_of_an_uncompressed_bucket() {
     let (cluster, client) = start().await;
     for body in [
@@ -108,7 +108,7 @@ async fn incompressible_and_tiny_bodies_have_the_records_of_an_uncompressed_buck
     assert_eq!(counter(&cluster, "compression_skips"), 2);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_compressed_length_decides_between_inline_and_volumes() {
     let (cluster, client) = start().await;
     let place = async |body: Bytes| {
@@ -137,7 +137,7 @@ async fn the_compressed_length_decides_between_inline_and_volumes() {
     );
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn encrypted_objects_are_compressed_only_on_request() {
     let (cluster, client) = start().await;
     let body = digits(5 * FRAME + 3, 1);
@@ -156,7 +156,7 @@ async fn encrypted_objects_are_compressed_only_on_request() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_body_that_does_not_match_its_digest_stores_nothing() {
     let (_cluster, client) = start().await;
     let md5 = STANDARD.encode(Md5::digest(b"other"));
@@ -173,7 +173,7 @@ async fn a_body_that_does_not_match_its_digest_stores_nothing() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_parts_of_an_upload_may_differ_and_may_be_replaced() {
     let (cluster, client) = start().await;
     let parts = [
@@ -215,7 +215,7 @@ async fn the_parts_of_an_upload_may_differ_and_may_be_replaced() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_copy_follows_the_setting_and_a_change_of_metadata_keeps_the_bytes() {
     let (cluster, client) = start().await;
     let body = digits(3 * FRAME, 1);

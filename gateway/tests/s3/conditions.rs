@@ -33,7 +33,7 @@ async fn completions(client: &Client) -> Vec<Call> {
     completions
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn every_write_honors_every_precondition() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("bucket").await;
@@ -70,7 +70,7 @@ async fn every_write_honors_every_precondition() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_finished_upload_completes_again_only_with_the_same_parts() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("bucket").await;
@@ -84,7 +84,7 @@ async fn a_finished_upload_completes_again_only_with_the_same_parts() {
     assert_eq!(client.get("/bucket/key").await.text(), "1");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn copy_sources_and_attributes_honor_if_match() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("bucket").await;

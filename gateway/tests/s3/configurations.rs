@@ -28,7 +28,7 @@ fn on(method: &'static str, resource: &str) -> Call {
     call(method, "/bucket").query(resource, "")
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_malformed_configuration_is_named_and_changes_nothing() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("bucket").await;
@@ -46,7 +46,7 @@ async fn a_malformed_configuration_is_named_and_changes_nothing() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_level_1_cluster_names_the_upgrade_command() {
     let cluster = Cluster::at_level_1().await;
     let client = cluster.bucket("bucket").await;
@@ -67,7 +67,7 @@ async fn a_level_1_cluster_names_the_upgrade_command() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn changing_tags_keeps_the_object() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("bucket").await;
@@ -85,7 +85,7 @@ async fn changing_tags_keeps_the_object() {
     assert_eq!(after.text(), "data");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn cors_headers_accompany_errors_and_grant_no_access() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("bucket").await;
@@ -122,7 +122,7 @@ async fn cors_headers_accompany_errors_and_grant_no_access() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn lifecycle_rules_get_ids_and_announce_expirations() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("bucket").await;
@@ -155,7 +155,7 @@ async fn lifecycle_rules_get_ids_and_announce_expirations() {
     );
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn sub_resources_read_as_never_set() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("bucket").await;
@@ -177,7 +177,7 @@ async fn sub_resources_read_as_never_set() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn each_key_of_a_batch_delete_is_authorized() {
     let cluster = Cluster::start().await;
     let root = cluster.bucket("bucket").await;

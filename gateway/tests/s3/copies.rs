@@ -4,13 +4,13 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use enfilade_core::api::MetadataClient;
 use enfilade_core::api::command::Refusal;
+use enfilade_core::testing::Turn;
 use enfilade_placement::RequestId;
 use s3s::crypto::{Checksum, Sha256};
 
 use crate::encryption::fixture::{FRAME, MODES, Mode, PART, Upload, noise, written_bytes};
 use crate::support::client::{Call, Client, call};
 use crate::support::cluster::Cluster;
-use crate::support::scripted::Turn;
 
 const PATH: &str = "/bucket/key";
 
@@ -26,7 +26,7 @@ async fn tag_values(client: &Client, path: &str) -> Vec<String> {
     client.send(get).await.expect(200).elements("Value")
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_metadata_copy_onto_itself_writes_no_data() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("bucket").await;
@@ -51,7 +51,7 @@ async fn a_metadata_copy_onto_itself_writes_no_data() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_multipart_object_keeps_its_etag_parts_and_part_checksums() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("bucket").await;
@@ -84,7 +84,7 @@ async fn a_multipart_object_keeps_its_etag_parts_and_part_checksums() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_copy_onto_itself_with_another_key_or_checksum_rewrites_the_data() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("bucket").await;
@@ -107,7 +107,7 @@ async fn a_copy_onto_itself_with_another_key_or_checksum_rewrites_the_data() {
     assert_eq!(sha256, Some(STANDARD.encode(Sha256::checksum(&body))));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_copy_onto_itself_rewrites_the_data_at_level_1_and_with_versioning() {
     for versioned in [false, true] {
         let cluster = match versioned {
@@ -134,7 +134,7 @@ async fn a_copy_onto_itself_rewrites_the_data_at_level_1_and_with_versioning() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_copy_onto_itself_that_loses_a_race_leaves_the_new_object_alone() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("bucket").await;
@@ -144,7 +144,7 @@ async fn a_copy_onto_itself_that_loses_a_race_leaves_the_new_object_alone() {
     assert_eq!(client.get(PATH).await.header("x-amz-meta-mode"), "600");
 
     // The first attempt, for the old object and with its key, arrives after an overwrite.
-    let mut late = cluster.metadata.requests.lock().unwrap()[1].clone();
+    let mut late = cluster.metadata.writes()[1].clone();
     late.request = RequestId::new(7);
     let newer = noise(100, 2);
     Mode::S3.put(&client, PATH, &newer).await;
@@ -164,7 +164,7 @@ async fn a_copy_onto_itself_that_loses_a_race_leaves_the_new_object_alone() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_copy_onto_itself_honors_preconditions() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("bucket").await;
@@ -180,7 +180,7 @@ async fn a_copy_onto_itself_honors_preconditions() {
     assert_eq!(client.get(PATH).await.header("x-amz-meta-mode"), "");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_copy_inherits_tags_unless_replaced_but_never_the_acl() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("bucket").await;
@@ -204,7 +204,7 @@ async fn a_copy_inherits_tags_unless_replaced_but_never_the_acl() {
     client.send(copy).await.refused(400, "InvalidArgument");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_copy_reveals_no_tags_that_the_caller_may_not_read() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("bucket").await;

@@ -41,7 +41,7 @@ fn sha1(body: &[u8]) -> [u8; 20] {
     Sha1::checksum(body)
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn right_checksums_are_kept_and_wrong_ones_leave_nothing() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("bucket").await;
@@ -82,7 +82,7 @@ async fn right_checksums_are_kept_and_wrong_ones_leave_nothing() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_object_without_a_checksum_gets_the_default_of_s3() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("bucket").await;
@@ -107,7 +107,7 @@ async fn an_object_without_a_checksum_gets_the_default_of_s3() {
     );
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn content_md5_is_compared_for_objects_and_for_deletes() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("bucket").await;
@@ -150,7 +150,7 @@ async fn content_md5_is_compared_for_objects_and_for_deletes() {
     client.get("/bucket/key").await.refused(404, "NoSuchKey");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_announced_trailer_must_come() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("bucket").await;
@@ -172,7 +172,7 @@ async fn an_announced_trailer_must_come() {
     client.get("/bucket/key").await.refused(404, "NoSuchKey");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_body_in_one_large_chunk_is_taken_when_its_chunks_are_not_signed() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("bucket").await;
@@ -196,7 +196,7 @@ async fn a_body_in_one_large_chunk_is_taken_when_its_chunks_are_not_signed() {
         .expect(200);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_bucket_with_fast_etags_has_no_md5_but_compares_content_md5_and_conditions() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("bucket").await;

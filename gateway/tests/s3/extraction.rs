@@ -1,13 +1,16 @@
 //! The extraction of fields from new and existing objects.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use enfilade_core::api::command::PartitionCommand;
 use enfilade_core::api::extracted::{Extracted, FieldValue};
-use enfilade_core::api::work::{JobId, Queue};
+use enfilade_core::api::work::{JobId, Queue, TaskOp};
+use enfilade_core::call::{Answer, Call as MetadataCall, WorkAnswer};
 use enfilade_core::env::Env;
+use enfilade_core::testing::{FaultyMetadata, Turn, until};
 use enfilade_formats::{Limits, Sandbox};
 use enfilade_gateway::extraction::{Change, Extractor};
 use enfilade_gateway::jobs::{
@@ -18,8 +21,6 @@ use tokio::sync::Barrier;
 use crate::encryption::fixture::{MODES, Mode, Upload, noise};
 use crate::support::client::call;
 use crate::support::cluster::Cluster;
-use crate::support::scripted::Turn;
-use crate::support::until;
 use crate::tiering::fixture::{COLD, Fixture};
 
 const KEEP: Change = Change {
@@ -104,7 +105,7 @@ impl Fixture {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn new_versions_are_queued_and_only_a_node_extracts_them() {
     let fixture = start().await;
     let (client, create) = (&fixture.client, call("POST", "/data/parts"));
@@ -135,7 +136,7 @@ async fn new_versions_are_queued_and_only_a_node_extracts_them() {
     assert!(fixture.fields("empty").await.is_some());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_backfill_covers_older_versions_and_repeats_them_only_on_request() {
     let fixture = start().await;
     let (client, _node) = (&fixture.client, fixture.run_extraction());
@@ -153,7 +154,7 @@ async fn a_backfill_covers_older_versions_and_repeats_them_only_on_request() {
     assert_eq!(fixture.extract(AGAIN).await.objects, 2);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_backfill_makes_up_for_the_entries_that_a_full_queue_dropped() {
     let fixture = start().await;
     let (client, metadata) = (&fixture.client, &fixture.cluster.metadata);
@@ -165,7 +166,7 @@ async fn a_backfill_makes_up_for_the_entries_that_a_full_queue_dropped() {
     cancelled.await.unwrap();
     fixture.cluster.refresh().await;
     client.put("/data/queued", png(2, 100)).await.expect(200);
-    metadata.dropped.store(1, Ordering::Relaxed);
+    let has_dropped = report_a_dropped_entry(metadata);
 
     let _node = fixture.run_extraction();
     until("the dropped version has fields", async || {
@@ -174,10 +175,31 @@ async fn a_backfill_makes_up_for_the_entries_that_a_full_queue_dropped() {
     .await;
     fixture.queued(Queue::Extraction, 0).await;
     assert_eq!(fixture.width("queued").await, Some(2));
-    assert_eq!(metadata.dropped.load(Ordering::Relaxed), 0);
+    assert!(!has_dropped.load(Ordering::Relaxed));
 }
 
-#[tokio::test]
+/// Adds a dropped entry to the status of every queue, until a task clears it. Returns
+/// whether it is still there.
+fn report_a_dropped_entry(metadata: &FaultyMetadata) -> Arc<AtomicBool> {
+    let has_dropped = Arc::new(AtomicBool::new(true));
+    let flag = Arc::clone(&has_dropped);
+    metadata.rewrite(move |call, answer| {
+        if let MetadataCall::Propose { envelope, .. } = call
+            && let PartitionCommand::Task { op, .. } = &envelope.command
+            && matches!(op, TaskOp::ClearDropped { .. })
+        {
+            flag.store(false, Ordering::Relaxed);
+        }
+        if let Ok(Answer::Work(WorkAnswer::Status(status))) = answer {
+            for queue in &mut status.queues {
+                queue.dropped += u64::from(flag.load(Ordering::Relaxed));
+            }
+        }
+    });
+    has_dropped
+}
+
+#[tokio::test(start_paused = true)]
 async fn switching_off_cancels_the_backfill_empties_the_queue_and_keeps_the_fields() {
     let fixture = start().await;
     let (client, node) = (&fixture.client, fixture.run_extraction());
@@ -202,7 +224,7 @@ async fn switching_off_cancels_the_backfill_empties_the_queue_and_keeps_the_fiel
     assert!(refused.to_string().contains("--extract on"), "{refused}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn encrypted_objects_have_fields_only_while_the_bucket_opts_in() {
     let fixture = start().await;
     let (client, node) = (&fixture.client, fixture.run_extraction());
@@ -246,7 +268,7 @@ async fn encrypted_objects_have_fields_only_while_the_bucket_opts_in() {
     assert_eq!(fixture.fields("0").await, None);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_request_that_races_with_the_result_succeeds_and_the_fields_fit_the_bytes() {
     let xml = "<Tagging><TagSet><Tag><Key>a</Key><Value>b</Value></Tag></TagSet></Tagging>";
     let tagging = call("PUT", "/data/key").query("tagging", "").body(xml);
@@ -276,7 +298,7 @@ async fn a_request_that_races_with_the_result_succeeds_and_the_fields_fit_the_by
     futures::future::join_all(races).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_migrated_object_is_read_in_place_and_an_outage_delays_no_other() {
     let fixture = start().await;
     let (client, _node) = (&fixture.client, fixture.run_extraction());

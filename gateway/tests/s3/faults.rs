@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use enfilade_core::testing::eventually;
 use http_body_util::BodyExt;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -21,7 +22,7 @@ pub(crate) async fn raw(client: &Client, call: &Call, content_len: usize) -> (Ve
     (head, body.collect().await.unwrap().to_bytes().to_vec())
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_body_shorter_than_announced_is_told_and_leaves_nothing() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("bucket").await;
@@ -40,7 +41,7 @@ async fn a_body_shorter_than_announced_is_told_and_leaves_nothing() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn chunks_that_end_early_are_incomplete() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("bucket").await;
@@ -59,7 +60,7 @@ async fn chunks_that_end_early_are_incomplete() {
     client.get("/bucket/key").await.refused(404, "NoSuchKey");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_client_that_vanishes_leaves_nothing_and_keeps_nothing() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("bucket").await;
@@ -81,13 +82,11 @@ async fn a_client_that_vanishes_leaves_nothing_and_keeps_nothing() {
             .unwrap();
         family.get_metric()[0].get_gauge().get_value()
     };
-    while open() > 0.0 {
-        tokio::task::yield_now().await;
-    }
+    eventually(async || open() == 0.0).await;
     client.get("/bucket/key").await.refused(404, "NoSuchKey");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn bodies_that_are_too_long_or_of_unknown_length_are_refused_before_they_come() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("bucket").await;
@@ -105,7 +104,7 @@ async fn bodies_that_are_too_long_or_of_unknown_length_are_refused_before_they_c
     client.get("/bucket/key").await.refused(404, "NoSuchKey");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_chunk_of_gigabytes_is_refused_when_it_is_signed() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("bucket").await;
@@ -128,7 +127,7 @@ async fn a_chunk_of_gigabytes_is_refused_when_it_is_signed() {
     assert!(answer.contains("InvalidRequest"), "{answer}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_body_that_stalls_is_given_up() {
     let cluster = Cluster::with(|settings| {
         settings.s3.body.idle = Duration::from_millis(50);
@@ -147,7 +146,7 @@ async fn a_body_that_stalls_is_given_up() {
     assert!(answer.contains("RequestTimeout"), "{answer}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_connection_on_which_nothing_is_asked_is_closed() {
     let cluster = Cluster::with(|settings| {
         settings.s3.head_time = Duration::from_millis(50);
@@ -163,7 +162,7 @@ async fn a_connection_on_which_nothing_is_asked_is_closed() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn nonsense_on_the_wire_harms_nobody() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("bucket").await;
@@ -189,7 +188,7 @@ async fn nonsense_on_the_wire_harms_nobody() {
     client.put("/bucket/key", "still here").await.expect(200);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_shutdown_waits_for_requests_under_way() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("bucket").await;
@@ -215,7 +214,7 @@ async fn a_shutdown_waits_for_requests_under_way() {
     drop(registry);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_client_that_is_refused_early_hears_it_though_it_sends_on() {
     let cluster = Cluster::start().await;
     let client = cluster.client();

@@ -60,7 +60,7 @@ pub(crate) async fn post(client: &Client, fields: &Fields, file: &[u8]) -> Answe
     send(client, "forms", encode(fields, file)).await
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_signed_form_stores_its_file_and_attributes() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("forms").await;
@@ -87,7 +87,7 @@ async fn a_signed_form_stores_its_file_and_attributes() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_file_that_is_too_short_too_long_or_truncated_replaces_nothing() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("forms").await;
@@ -109,7 +109,7 @@ async fn a_file_that_is_too_short_too_long_or_truncated_replaces_nothing() {
     assert_eq!(client.get("/forms/up/k").await.text(), "old");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_form_can_do_only_what_its_policy_and_its_signer_may() {
     let cluster = Cluster::start().await;
     let root = cluster.bucket("forms").await;
@@ -140,7 +140,7 @@ async fn a_form_can_do_only_what_its_policy_and_its_signer_may() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_anonymous_form_follows_the_bucket_policy_and_redirects() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("forms").await;
@@ -172,7 +172,7 @@ async fn an_anonymous_form_follows_the_bucket_policy_and_redirects() {
     client.head("/forms/up/k").await.expect(404);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_form_chooses_the_storage_class() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("forms").await;

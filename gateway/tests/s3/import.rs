@@ -134,7 +134,7 @@ impl Sites {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_prefix_is_imported_once_and_is_writable_and_independent_afterwards() {
     let sites = Sites::start("s3://old/2024", false).await;
     for (key, body) in [("2024/a", "first"), ("2024/empty", ""), ("2025/b", "no")] {
@@ -159,7 +159,7 @@ async fn a_prefix_is_imported_once_and_is_writable_and_independent_afterwards() 
     assert_eq!(sites.new.get("/new/empty").await.expect(200).text(), "");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_unreadable_key_keeps_the_bucket_read_only_until_a_repeat_succeeds() {
     let sites = Sites::start("s3://old", true).await;
     for body in ["1", "2"] {
@@ -183,7 +183,7 @@ async fn an_unreadable_key_keeps_the_bucket_read_only_until_a_repeat_succeeds() 
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_changed_source_gives_503_and_unreadable_keys_can_be_skipped() {
     let sites = Sites::start("s3://old", false).await;
     for key in ["changed", "deleted", "kept", "secret"] {
@@ -206,7 +206,7 @@ async fn a_changed_source_gives_503_and_unreadable_keys_can_be_skipped() {
     sites.new.get("/new/secret").await.refused(404, "NoSuchKey");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_crash_during_the_listing_neither_loses_nor_repeats_a_version() {
     let sites = Sites::start("s3://old", true).await;
     // Three versions each, so that a key spans the first two pages of 1,000.
@@ -220,7 +220,7 @@ async fn a_crash_during_the_listing_neither_loses_nor_repeats_a_version() {
     sites.here.run_jobs();
     sites.here.job_until(id, |job| job.scanned > 0).await;
     sites.here.kill_jobs();
-    sites.here.metadata.inner.advance(Duration::from_secs(60));
+    sites.here.metadata.advance(Duration::from_secs(60));
     let job = sites.ended(id).await;
     assert_eq!((job.state, job.objects), (JobState::Done, 1200));
     for (prefix, count) in [("0", 300), ("1", 300), ("2", 300), ("3", 300)] {
@@ -231,7 +231,7 @@ async fn a_crash_during_the_listing_neither_loses_nor_repeats_a_version() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn imported_objects_get_the_class_of_the_bucket() {
     let (sites, class) = (Sites::start("s3://old", false).await, "x-amz-storage-class");
     sites.there.add_class("FAST", "2+2", Compression::Off).await;
@@ -258,7 +258,7 @@ async fn imported_objects_get_the_class_of_the_bucket() {
     assert_eq!(kinds_of(&found.record), [slow.kind()].into());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn locks_encryption_and_their_defaults_are_kept_before_and_after_the_copy() {
     let sites = Sites::start("s3://old", true).await;
     sites.configure("object-lock", LOCK).await;
@@ -312,7 +312,7 @@ async fn locks_encryption_and_their_defaults_are_kept_before_and_after_the_copy(
     sites.new.send(delete).await.expect(403);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_missing_key_stops_the_import_until_its_loss_is_accepted() {
     let sites = Sites::start("s3://old", false).await;
     sites.there.put_document(KEY_KIND, "legal", "{}").await;
@@ -329,7 +329,7 @@ async fn a_missing_key_stops_the_import_until_its_loss_is_accepted() {
     assert_eq!(Mode::S3.get(&sites.new, "/new/key").await.text(), "text");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn locks_that_the_credentials_may_not_see_stop_the_import() {
     let sites = Sites::start("s3://old", true).await;
     sites.configure("object-lock", LOCK).await;

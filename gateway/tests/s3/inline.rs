@@ -13,6 +13,7 @@ use enfilade_core::api::key::ObjectKey;
 use enfilade_core::api::record::{Blob, Layout, Place};
 use enfilade_core::api::root::RootCommand;
 use enfilade_core::env::Env;
+use enfilade_core::testing::Turn;
 use enfilade_gateway::inline::{self, MOVED_MIN};
 use enfilade_gateway::jobs::{self, JobReport, JobSpec, JobState};
 use enfilade_placement::{BlobId, RequestId};
@@ -21,7 +22,6 @@ use tokio::sync::Barrier;
 use crate::encryption::fixture::{MODES, Mode, PART, Upload, noise};
 use crate::support::client::{Client, call};
 use crate::support::cluster::Cluster;
-use crate::support::scripted::Turn;
 
 const ALL: JobSpec = JobSpec::MoveInline {
     bucket: None,
@@ -73,7 +73,7 @@ async fn with_object() -> (Cluster, Client) {
     (cluster, client)
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn moved_versions_keep_their_bytes_their_identity_and_their_lock() {
     let cluster = Cluster::start().await;
     let client = cluster.client();
@@ -119,7 +119,7 @@ async fn moved_versions_keep_their_bytes_their_identity_and_their_lock() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn encrypted_objects_and_inline_last_parts_move_and_other_parts_stay() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("data").await;
@@ -154,14 +154,14 @@ async fn encrypted_objects_and_inline_last_parts_move_and_other_parts_stay() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_last_part_of_an_object_with_content_rows_moves() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("data").await;
     let mut upload = Upload::create(&client, Mode::Plain, call("POST", "/data/key")).await;
     upload.add(1, |part| part.body(noise(PART, 1))).await;
     // Replace the first part, which is never read, by one with too many extents for a record.
-    let mut put = cluster.metadata.requests.lock().unwrap().pop().unwrap();
+    let mut put = cluster.metadata.writes().pop().unwrap();
     put.request = RequestId::new(1);
     if let KeyOp::PutPart { part, .. } = &mut put.op
         && let Place::Striped { extents, .. } = &mut part.blob.place
@@ -188,7 +188,7 @@ async fn racing(cluster: &Cluster, race: impl Future<Output = ()>) -> (JobReport
     cluster.metadata.next([Turn::Held(Arc::clone(&barrier))]);
     let client = async {
         barrier.wait().await;
-        let held = cluster.metadata.requests.lock().unwrap().last().cloned();
+        let held = cluster.metadata.writes().pop();
         race.await;
         barrier.wait().await;
         held.unwrap()
@@ -210,7 +210,7 @@ async fn racing(cluster: &Cluster, race: impl Future<Output = ()>) -> (JobReport
     (job, referenced.unwrap().is_some())
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_overwrite_or_a_delete_wins_and_the_new_blob_is_an_orphan() {
     let (cluster, client) = with_object().await;
     let overwrite = async { drop(client.put("/data/key", noise(3000, 2)).await.expect(200)) };
@@ -224,7 +224,7 @@ async fn an_overwrite_or_a_delete_wins_and_the_new_blob_is_an_orphan() {
     client.get("/data/key").await.refused(404, "NoSuchKey");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn tags_that_are_set_during_a_move_stay() {
     let (cluster, client) = with_object().await;
     let tagging = |method| call(method, "/data/key").query("tagging", "");
@@ -236,18 +236,18 @@ async fn tags_that_are_set_during_a_move_stay() {
     assert_eq!(client.get("/data/key").await.body, noise(3000, 1));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_move_whose_outcome_is_lost_is_not_repeated() {
     let (cluster, client) = with_object().await;
-    cluster.metadata.requests.lock().unwrap().clear();
+    cluster.metadata.forget_calls();
     cluster.metadata.next([Turn::Lost]);
     assert_eq!(cluster.job(ALL).await.state, JobState::Done);
-    assert_eq!(cluster.metadata.requests.lock().unwrap().len(), 1);
+    assert_eq!(cluster.metadata.writes().len(), 1);
     assert!(!is_inline(&cluster, "key").await);
     assert_eq!(client.get("/data/key").await.body, noise(3000, 1));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_submitted_job_respects_its_bucket_its_age_and_a_dry_run() {
     let (cluster, client) = with_object().await;
     cluster.bucket("other").await;
@@ -279,7 +279,7 @@ async fn a_submitted_job_respects_its_bucket_its_age_and_a_dry_run() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_schedule_moves_objects_when_they_become_cold() {
     let (cluster, _client) = with_object().await;
     assert!(listed(&cluster).await.is_empty());
@@ -291,7 +291,7 @@ async fn the_schedule_moves_objects_when_they_become_cold() {
     assert_eq!(listed(&cluster).await, ["inline"]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_tight_metadata_device_moves_young_objects_unless_the_schedule_is_off() {
     let (cluster, _client) = with_object().await;
     edit(&cluster, inline::set_cold_days(None)).await;
@@ -312,7 +312,7 @@ async fn a_tight_metadata_device_moves_young_objects_unless_the_schedule_is_off(
     assert!(!is_inline(&cluster, "key").await);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn objects_wait_for_a_volume_without_vacant_members() {
     let (cluster, client) = with_object().await;
     let root = cluster.gateway.view().root();
@@ -346,7 +346,7 @@ async fn objects_wait_for_a_volume_without_vacant_members() {
     assert_eq!(client.get("/data/key").await.body, noise(3000, 1));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_schedule_defers_without_an_error_while_a_drive_is_nearly_full() {
     let (cluster, _client) = with_object().await;
     let root = cluster.gateway.view().root();

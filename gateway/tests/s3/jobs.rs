@@ -12,6 +12,8 @@ use enfilade_core::api::residency::RemoteId;
 use enfilade_core::api::root::RootCommand;
 use enfilade_core::api::work::{JobId, ScanCursor, TaskOp};
 use enfilade_core::env::Env;
+use enfilade_core::testing::Turn;
+use enfilade_core::testing::until;
 use enfilade_gateway::jobs::{self, Control, JobError, JobSpec, JobState, MoveAction};
 use enfilade_gateway::remotes::{self, Remote};
 use enfilade_placement::{BucketId, PartitionId};
@@ -19,7 +21,6 @@ use tempfile::TempDir;
 
 use crate::support::client::call;
 use crate::support::cluster::Cluster;
-use crate::support::scripted::Turn;
 
 const TIER: RemoteId = RemoteId(77);
 const FIRST: PartitionId = PartitionId::new(1);
@@ -77,7 +78,7 @@ async fn control(cluster: &Cluster, id: JobId, change: Control) -> Result<(), Jo
     jobs::control(&*cluster.metadata, &Env::real(), &documents, id, change).await
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_crashed_task_resumes_at_its_cursor_on_both_sides_of_a_split() {
     let (cluster, id, _tier) = submitted(true).await;
     let work = cluster.metadata.work();
@@ -112,7 +113,7 @@ async fn a_crashed_task_resumes_at_its_cursor_on_both_sides_of_a_split() {
     assert_eq!(late, Err(Refusal::LeaseLost));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_expired_lease_is_taken_over() {
     let (cluster, id, _tier) = submitted(false).await;
     let claim = TaskOp::Claim {
@@ -123,13 +124,13 @@ async fn an_expired_lease_is_taken_over() {
     };
     let claimed = cluster.metadata.work().task(FIRST, id, claim).await;
     claimed.unwrap().unwrap();
-    cluster.metadata.inner.advance(Duration::from_secs(11));
+    cluster.metadata.advance(Duration::from_secs(11));
     cluster.run_jobs();
     let job = cluster.job_until(id, |job| job.state.has_ended()).await;
     assert_eq!((job.state, job.objects), (JobState::Done, 20));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_task_shows_its_error_and_retries_without_skipping_an_object() {
     let (cluster, id, _tier) = submitted(false).await;
     let error = MetadataError::Unavailable("no leader".to_owned());
@@ -142,7 +143,7 @@ async fn a_task_shows_its_error_and_retries_without_skipping_an_object() {
     assert_eq!((job.state, job.error), (JobState::Done, None));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn paused_and_cancelled_jobs_do_not_run() {
     let (cluster, paused, _tier) = submitted(false).await;
     control(&cluster, paused, Control::Pause).await.unwrap();
@@ -169,7 +170,7 @@ async fn paused_and_cancelled_jobs_do_not_run() {
     assert!(refused.unwrap_err().to_string().contains("pause it"));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn only_the_newest_ended_jobs_are_kept() {
     let (cluster, oldest, _tier) = submitted(true).await;
     cluster.refresh().await;
@@ -185,10 +186,10 @@ async fn only_the_newest_ended_jobs_are_kept() {
         let documents = cluster.gateway.view().documents();
         documents.of_kind("job").count() == 200 && status[0].task(oldest).is_none()
     };
-    crate::support::until("old jobs and their rows are gone", purged).await;
+    until("old jobs and their rows are gone", purged).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_bucket_is_read_only_while_it_is_listed_and_removable_afterwards() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("bucket").await;

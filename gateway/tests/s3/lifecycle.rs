@@ -5,13 +5,12 @@ use std::time::Duration;
 use enfilade_core::api::error::MetadataError;
 use enfilade_core::api::root::RootCommand;
 use enfilade_core::api::work::JobId;
+use enfilade_core::testing::{Turn, until};
 use enfilade_gateway::jobs::{self, JobReport, JobSpec};
 
 use crate::jobs::{add_tier, split};
 use crate::support::client::{Call, Client, call};
 use crate::support::cluster::Cluster;
-use crate::support::scripted::Turn;
-use crate::support::until;
 
 const PAST: &str = "<Expiration><Date>2020-01-01T00:00:00Z</Date></Expiration>";
 const NONCURRENT: &str =
@@ -57,7 +56,7 @@ async fn pass(cluster: &Cluster) -> JobReport {
     cluster.job_until(id(), is_done).await
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn only_objects_that_match_a_due_rule_expire() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("bucket").await;
@@ -90,7 +89,7 @@ async fn only_objects_that_match_a_due_rule_expire() {
     assert_eq!(left, ["later/a", "logs", "size/small", "tag/no"]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_versioned_key_gets_a_marker_then_loses_its_versions_and_the_marker() {
     let cluster = Cluster::start().await;
     let client = versioned(&cluster).await;
@@ -115,7 +114,7 @@ async fn a_versioned_key_gets_a_marker_then_loses_its_versions_and_the_marker() 
     assert_eq!(gone.header("x-amz-delete-marker"), "false");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_short_day_does_not_shorten_object_lock() {
     let cluster = Cluster::start().await;
     let client = versioned(&cluster).await;
@@ -145,7 +144,7 @@ async fn a_short_day_does_not_shorten_object_lock() {
     client.get("/bucket/retained").await.expect(404);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn abandoned_uploads_are_aborted_in_every_partition() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("bucket").await;
@@ -164,7 +163,7 @@ async fn abandoned_uploads_are_aborted_in_every_partition() {
     until("one upload remains", left).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_transition_needs_a_tier_and_leaves_the_object_readable() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("bucket").await;
@@ -187,7 +186,7 @@ async fn a_transition_needs_a_tier_and_leaves_the_object_readable() {
     assert!(get.body == data);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_failure_is_reported_and_the_next_pass_repeats_it() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("bucket").await;

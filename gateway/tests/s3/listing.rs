@@ -1,5 +1,7 @@
 //! Listings through the whole stack.
 
+use enfilade_core::call::{Answer as MetadataAnswer, Call as MetadataCall};
+
 use crate::support::client::{Answer, Client, call};
 use crate::support::cluster::Cluster;
 
@@ -51,7 +53,7 @@ async fn pages(client: &Client, parameters: &[(&str, &str)], size: &str) -> Vec<
 
 const KEYS: [&str; 7] = ["a", "b/1", "b/2", "b/c/3", "d", "e/4", "f"];
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn pages_of_any_size_give_every_entry_once_in_order() {
     let cluster = Cluster::start().await;
     let client = filled(&cluster, &KEYS).await;
@@ -68,7 +70,7 @@ async fn pages_of_any_size_give_every_entry_once_in_order() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_first_version_pages_by_markers() {
     let cluster = Cluster::start().await;
     let client = filled(&cluster, &KEYS).await;
@@ -86,7 +88,7 @@ async fn the_first_version_pages_by_markers() {
     assert_eq!(last.element("IsTruncated").as_deref(), Some("false"));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn entries_tell_size_etag_and_owner_when_asked() {
     let cluster = Cluster::start().await;
     let client = filled(&cluster, &["a"]).await;
@@ -115,7 +117,7 @@ async fn entries_tell_size_etag_and_owner_when_asked() {
     assert!(owned.element("Owner").is_some());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn keys_that_xml_cannot_hold_are_listed_in_url_encoding() {
     let cluster = Cluster::start().await;
     let client = filled(&cluster, &["a b+c", "\u{1}\u{2}", "\u{e9}/x"]).await;
@@ -133,7 +135,7 @@ async fn keys_that_xml_cannot_hold_are_listed_in_url_encoding() {
     );
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn wrong_parameters_are_told() {
     let cluster = Cluster::start().await;
     let client = filled(&cluster, &["a"]).await;
@@ -157,13 +159,22 @@ async fn wrong_parameters_are_told() {
     client.send(missing).await.refused(404, "NoSuchBucket");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_small_page_is_filled_past_many_deleted_keys() {
     let cluster = Cluster::start().await;
     let client = filled(&cluster, &["logs/", "logs/zz-keep"]).await;
     for version in ["1", "2"] {
-        let empty_pages = &cluster.metadata.empty_pages;
-        empty_pages.store(200, std::sync::atomic::Ordering::Relaxed);
+        // The next pages end among deleted keys that follow the key `logs/`.
+        let mut deleted = 0..200;
+        cluster.metadata.rewrite(move |call, answer| {
+            if let (MetadataCall::List { query, .. }, Ok(MetadataAnswer::List(page))) =
+                (call, answer)
+                && let Some(number) = deleted.next()
+            {
+                page.entries.truncate(usize::from(query.after.is_none()));
+                page.next = Some(format!("logs/{number:010}"));
+            }
+        });
         let request = list(&[
             ("list-type", version),
             ("prefix", "logs/"),
@@ -174,7 +185,7 @@ async fn a_small_page_is_filled_past_many_deleted_keys() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn versions_and_delete_markers_form_one_sequence_in_whole_seconds() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("bucket").await;
@@ -198,7 +209,7 @@ async fn versions_and_delete_markers_form_one_sequence_in_whole_seconds() {
     );
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_uploads_of_a_key_are_listed_in_the_order_of_their_creation() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("bucket").await;

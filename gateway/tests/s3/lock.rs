@@ -49,7 +49,7 @@ async fn vault(cluster: &Cluster) -> (Client, String) {
     (client, id)
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn object_lock_needs_versioning_and_keeps_it_enabled() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("vault").await;
@@ -70,7 +70,7 @@ async fn object_lock_needs_versioning_and_keeps_it_enabled() {
     client.send(on("DELETE", &earlier)).await.expect(204);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_default_retention_covers_puts_and_copies() {
     let cluster = Cluster::start().await;
     let (client, put) = vault(&cluster).await;
@@ -88,7 +88,7 @@ async fn the_default_retention_covers_puts_and_copies() {
     client.delete("/vault/key").await.expect(204);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn bypassing_governance_needs_the_header_and_the_permission() {
     let cluster = Cluster::start().await;
     let (root, id) = vault(&cluster).await;
@@ -110,7 +110,7 @@ async fn bypassing_governance_needs_the_header_and_the_permission() {
     root.send(on("GET", &id)).await.expect(404);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn nobody_bypasses_compliance_mode() {
     let cluster = Cluster::start().await;
     let (root, id) = vault(&cluster).await;
@@ -128,7 +128,7 @@ async fn nobody_bypasses_compliance_mode() {
     assert_eq!(head.header(UNTIL), "2201-01-01T00:00:00.000Z");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_legal_hold_cannot_be_bypassed() {
     let cluster = Cluster::start().await;
     let (root, id) = vault(&cluster).await;
@@ -142,7 +142,7 @@ async fn a_legal_hold_cannot_be_bypassed() {
     root.send(delete).await.expect(204);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn policy_conditions_see_the_retention_in_the_body() {
     let cluster = Cluster::start().await;
     let (_root, id) = vault(&cluster).await;

@@ -53,7 +53,7 @@ pub(crate) fn etag(answer: &Answer) -> String {
     answer.header("etag").trim_matches('"').to_owned()
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn parts_become_an_object_and_a_repeat_hears_the_same() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("bucket").await;
@@ -125,7 +125,7 @@ async fn parts_become_an_object_and_a_repeat_hears_the_same() {
     assert!(uploads.elements("UploadId").is_empty());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn what_cannot_be_completed_is_told_and_makes_nothing() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("bucket").await;
@@ -177,7 +177,7 @@ async fn what_cannot_be_completed_is_told_and_makes_nothing() {
     assert_eq!(client.get("/bucket/key").await.expect(200).text(), "small");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_aborted_upload_is_gone() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("bucket").await;
@@ -191,7 +191,7 @@ async fn an_aborted_upload_is_gone() {
     client.delete("/bucket").await.expect(204);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn composite_checksums_follow_from_the_parts() {
     use sha2::Sha256;
     let cluster = Cluster::start().await;
@@ -229,7 +229,7 @@ async fn composite_checksums_follow_from_the_parts() {
     assert_eq!(done.element("ChecksumType").as_deref(), Some("COMPOSITE"));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_copy_is_an_object_of_its_own() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("bucket").await;
@@ -253,7 +253,7 @@ async fn a_copy_is_an_object_of_its_own() {
         .refused(404, "NoSuchKey");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn copies_replace_metadata_and_have_conditions() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("bucket").await;
@@ -300,7 +300,7 @@ async fn copies_replace_metadata_and_have_conditions() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn parts_are_copied_from_ranges() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("bucket").await;
@@ -331,7 +331,7 @@ async fn parts_are_copied_from_ranges() {
     assert!(client.get("/bucket/key").await.expect(200).body == body);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn objects_are_read_while_two_enclosures_are_down() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("bucket").await;

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use enfilade_core::api::class::Compression;
 use enfilade_core::api::residency::RemoteId;
 use enfilade_core::api::work::Queue;
+use enfilade_core::testing::pace;
 use enfilade_iam::{User, directory};
 use http::{Request, Response};
 use http_body_util::{BodyExt as _, Empty};
@@ -64,6 +65,7 @@ impl Webhook {
 
 /// A cluster with the bucket `bucket` and the webhook `HOOK`.
 async fn start() -> (Cluster, Client, Arc<Webhook>) {
+    pace();
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}/events", listener.local_addr().unwrap());
     let webhook = Arc::new(Webhook {
@@ -103,7 +105,7 @@ fn subscribe(webhook: &str) -> Call {
         ))
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn only_committed_changes_are_posted_in_order() {
     let (cluster, client, webhook) = start().await;
     client
@@ -166,7 +168,7 @@ async fn only_committed_changes_are_posted_in_order() {
     );
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn events_outlast_an_outage_but_not_a_rejection() {
     let (cluster, client, webhook) = start().await;
     client.send(subscribe("HOOK")).await.expect(200);
@@ -181,7 +183,7 @@ async fn events_outlast_an_outage_but_not_a_rejection() {
     assert_eq!(webhook.all("/s3/object/key"), ["in/late"]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_queue_of_a_dead_webhook_empties_after_unsubscribing() {
     let (cluster, client, webhook) = start().await;
     client.send(subscribe("HOOK")).await.expect(200);
@@ -197,7 +199,7 @@ async fn the_queue_of_a_dead_webhook_empties_after_unsubscribing() {
     assert_eq!(report.failed + report.skipped, 1);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn writes_and_transitions_report_the_storage_class() {
     let (cluster, client, webhook) = start().await;
     cluster.add_class("FAST", "2+2", Compression::Off).await;
@@ -224,7 +226,7 @@ async fn writes_and_transitions_report_the_storage_class() {
     );
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_refusal_that_is_not_about_the_event_discards_nothing() {
     let (cluster, client, webhook) = start().await;
     client.send(subscribe("HOOK")).await.expect(200);
@@ -238,7 +240,7 @@ async fn a_refusal_that_is_not_about_the_event_discards_nothing() {
     assert_eq!(webhook.all("/s3/object/key").len(), 3);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn only_a_new_subscription_needs_a_grant_and_wildcards_give_tenants_none() {
     let (cluster, client, _webhook) = start().await;
     let policy = |action: &str, resource: &str| {

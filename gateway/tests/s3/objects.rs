@@ -4,7 +4,7 @@ use crate::support::client::{Payload, call};
 use crate::support::cluster::Cluster;
 use bytes::Bytes;
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_object_comes_back_as_it_was_put() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("bucket").await;
@@ -41,7 +41,7 @@ async fn an_object_comes_back_as_it_was_put() {
     cluster.stop().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn every_form_of_signed_body_arrives() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("bucket").await;
@@ -76,7 +76,7 @@ fn crc32c(body: &[u8]) -> String {
     base64::engine::general_purpose::STANDARD.encode((crc as u32).to_be_bytes())
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn reads_have_conditions_and_ranges() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("bucket").await;
@@ -150,7 +150,7 @@ async fn reads_have_conditions_and_ranges() {
     client.send(part).await.expect(416);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn writes_have_conditions() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("bucket").await;
@@ -182,7 +182,7 @@ async fn writes_have_conditions() {
     client.get("/bucket/key").await.refused(404, "NoSuchKey");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn keys_of_1024_bytes_of_any_text_are_keys_and_longer_ones_are_not() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("bucket").await;
@@ -217,7 +217,7 @@ async fn keys_of_1024_bytes_of_any_text_are_keys_and_longer_ones_are_not() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn user_metadata_has_its_limit() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("bucket").await;
@@ -233,7 +233,7 @@ async fn user_metadata_has_its_limit() {
         .refused(400, "MetadataTooLarge");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn versions_that_are_not_kept_are_not_found() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("bucket").await;
@@ -251,7 +251,7 @@ async fn versions_that_are_not_kept_are_not_found() {
     client.get("/bucket/key").await.expect(200);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn requests_are_counted_by_operation() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("bucket").await;
@@ -291,7 +291,7 @@ async fn requests_are_counted_by_operation() {
     assert!(value("enfilade_gateway_sent_bytes_total", "GetObject") > Some(5.0));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn http2_serves_the_same() {
     use http_body_util::{BodyExt, Full};
     use hyper_util::rt::{TokioExecutor, TokioIo};
@@ -329,7 +329,7 @@ async fn http2_serves_the_same() {
     connection.abort();
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_empty_object_is_copied() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("bucket").await;

@@ -3,12 +3,12 @@
 use enfilade_core::api::MetadataClient;
 use enfilade_core::api::command::{KeyOp, KeyReply, Refusal, WriteRequest};
 use enfilade_core::api::error::MetadataError;
+use enfilade_core::testing::Turn;
 
 use crate::support::client::call;
 use crate::support::cluster::Cluster;
-use crate::support::scripted::Turn;
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_unknown_outcome_is_neither_success_nor_a_failed_condition() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("bucket").await;
@@ -22,7 +22,7 @@ async fn an_unknown_outcome_is_neither_success_nor_a_failed_condition() {
     assert_eq!(client.get("/bucket/key").await.expect(200).text(), "x");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_completion_whose_answer_was_lost_is_answered_when_it_is_repeated() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("bucket").await;
@@ -57,15 +57,15 @@ async fn a_completion_whose_answer_was_lost_is_answered_when_it_is_repeated() {
     assert_eq!(client.get("/bucket/key").await.expect(200).text(), "part");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_stale_revision_is_proposed_anew_under_another_request_id() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("bucket").await;
-    cluster.metadata.requests.lock().unwrap().clear();
+    cluster.metadata.forget_calls();
     let stale = || Turn::Refuse(Refusal::StaleRevision(1));
     cluster.metadata.next([stale(), stale()]);
     client.put("/bucket/key", "x").await.expect(200);
-    let requests = cluster.metadata.requests.lock().unwrap().clone();
+    let requests = cluster.metadata.writes();
     let mut ids: Vec<_> = requests.iter().map(|request| request.request).collect();
     ids.sort_unstable();
     ids.dedup();
@@ -73,7 +73,7 @@ async fn a_stale_revision_is_proposed_anew_under_another_request_id() {
     assert!(requests.iter().all(|request| request.op == requests[0].op));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn refusals_have_their_codes() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("bucket").await;
@@ -112,13 +112,13 @@ async fn refusals_have_their_codes() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_put_that_took_longer_than_orphans_live_fails_whole_or_is_there_whole() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("bucket").await;
     let body = vec![b'x'; 300_000];
     let puts = || {
-        let requests = cluster.metadata.requests.lock().unwrap().clone();
+        let requests = cluster.metadata.writes();
         let put = |request: &WriteRequest| matches!(request.op, KeyOp::Put { .. });
         requests.into_iter().filter(put).collect::<Vec<_>>()
     };

@@ -1,7 +1,6 @@
 //! Identity and bucket policies, their condition keys, and anonymous access.
 
-use std::sync::atomic::Ordering;
-
+use enfilade_core::call::Call as MetadataCall;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -34,7 +33,7 @@ fn when(mut statement: Value, condition: Value) -> Value {
     statement
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_policy_is_returned_as_sent_and_a_malformed_one_changes_nothing() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("bucket").await;
@@ -69,7 +68,7 @@ async fn a_policy_is_returned_as_sent_and_a_malformed_one_changes_nothing() {
     client.send(policy("GET")).await.expect(404);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_owner_is_bound_by_a_denial_but_can_remove_it() {
     let cluster = Cluster::start().await;
     let owner = cluster.account("owner").await;
@@ -89,7 +88,7 @@ async fn the_owner_is_bound_by_a_denial_but_can_remove_it() {
     owner.put("/bucket/key", "x").await.expect(200);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_user_sees_only_its_prefix_and_cannot_probe_for_keys() {
     let cluster = Cluster::start().await;
     let root = cluster.bucket("bucket").await;
@@ -131,7 +130,7 @@ async fn a_user_sees_only_its_prefix_and_cannot_probe_for_keys() {
     alice.get("/bucket/alice/a").await.expect(403);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_user_who_may_only_write_cannot_test_an_etag() {
     let cluster = Cluster::start().await;
     let root = cluster.bucket("bucket").await;
@@ -146,7 +145,7 @@ async fn a_user_who_may_only_write_cannot_test_an_etag() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_policy_that_requires_if_none_match_prevents_overwrites() {
     let cluster = Cluster::start().await;
     let root = cluster.bucket("bucket").await;
@@ -159,7 +158,7 @@ async fn a_policy_that_requires_if_none_match_prevents_overwrites() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_limit_on_retention_holds_for_every_spelling_of_the_date() {
     let cluster = Cluster::start().await;
     let root = cluster.client();
@@ -182,7 +181,7 @@ async fn a_limit_on_retention_holds_for_every_spelling_of_the_date() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_presigned_url_cannot_pass_for_a_signed_payload() {
     let cluster = Cluster::start().await;
     let root = cluster.bucket("bucket").await;
@@ -196,7 +195,7 @@ async fn a_presigned_url_cannot_pass_for_a_signed_payload() {
     root.exchange(put).await.refused(403, "AccessDenied");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn conditions_see_the_tags_that_a_copy_gets() {
     let cluster = Cluster::start().await;
     let root = cluster.bucket("bucket").await;
@@ -218,7 +217,7 @@ async fn conditions_see_the_tags_that_a_copy_gets() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn authorizing_a_get_adds_no_metadata_call() {
     let cluster = Cluster::start().await;
     let root = cluster.bucket("bucket").await;
@@ -232,14 +231,19 @@ async fn authorizing_a_get_adds_no_metadata_call() {
         .header("x-amz-tagging", "Class=open")
         .header("x-amz-acl", "authenticated-read");
     root.send(put.body(vec![7; 4096])).await.expect(200);
+    let serves_a_request = |call: &MetadataCall| match call {
+        MetadataCall::Watch(query) => query.since == 0,
+        MetadataCall::GatewayBeat(_) | MetadataCall::Reads(_) | MetadataCall::Demand(_) => false,
+        _ => true,
+    };
     for client in [root, user, partner] {
-        cluster.metadata.calls.store(0, Ordering::Relaxed);
+        cluster.metadata.forget_calls();
         client.get("/bucket/key").await.expect(200);
-        assert_eq!(cluster.metadata.calls.load(Ordering::Relaxed), 1);
+        assert_eq!(cluster.metadata.count(serves_a_request), 1);
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn only_operations_that_read_data_fetch_it_with_the_record() {
     let cluster = Cluster::start().await;
     let root = cluster.bucket("bucket").await;
@@ -252,13 +256,16 @@ async fn only_operations_that_read_data_fetch_it_with_the_record() {
         (call("GET", "/bucket/key"), 1),
         (copy, 1),
     ] {
+        cluster.metadata.forget_calls();
         root.send(request).await.expect(200);
-        let counted = cluster.metadata.data_lookups.swap(0, Ordering::Relaxed);
+        let counted = cluster
+            .metadata
+            .count(|call| matches!(call, MetadataCall::Object { .. }));
         assert_eq!(counted, lookups);
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn another_account_needs_the_bucket_policy() {
     let cluster = Cluster::start().await;
     let root = cluster.bucket("bucket").await;
@@ -276,7 +283,7 @@ async fn another_account_needs_the_bucket_policy() {
     root.anonymous(call("GET", "/bucket/key")).await.expect(403);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_address_and_the_transport_come_from_the_socket() {
     let cluster = Cluster::start().await;
     let root = cluster.bucket("bucket").await;
@@ -304,7 +311,7 @@ async fn the_address_and_the_transport_come_from_the_socket() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_condition_sees_a_header_in_every_spelling() {
     let cluster = Cluster::start().await;
     let root = cluster.bucket("bucket").await;
@@ -337,7 +344,7 @@ async fn a_condition_sees_a_header_in_every_spelling() {
         .expect(200);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_tags_of_the_object_decide() {
     let cluster = Cluster::start().await;
     let root = cluster.bucket("bucket").await;
@@ -361,7 +368,7 @@ async fn the_tags_of_the_object_decide() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn parts_count_as_encrypted_if_their_upload_is() {
     let cluster = Cluster::start().await;
     let root = cluster.bucket("bucket").await;
@@ -382,7 +389,7 @@ async fn parts_count_as_encrypted_if_their_upload_is() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_anonymous_upload_is_decoded_and_a_link_cannot_change_its_type() {
     let cluster = Cluster::start().await;
     let root = cluster.bucket("bucket").await;
@@ -398,7 +405,7 @@ async fn an_anonymous_upload_is_decoded_and_a_link_cannot_change_its_type() {
     root.anonymous(link).await.refused(400, "InvalidRequest");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn anonymous_requests_cannot_crowd_out_users() {
     let cluster = Cluster::with(|settings| settings.s3.connections_max = 8).await;
     let root = cluster.bucket("bucket").await;

@@ -32,7 +32,7 @@ async fn send(client: &Client, method: &str, url: &str, headers: &[(&str, &str)]
     client.exchange(request.unwrap()).await
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn version_2_parameters_stand_for_signed_headers() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("bucket").await;
@@ -68,7 +68,7 @@ async fn version_2_parameters_stand_for_signed_headers() {
     client.head("/bucket/key").await.expect(404);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_version_2_url_expires_and_cannot_become_another_operation() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("bucket").await;
@@ -104,7 +104,7 @@ async fn a_version_2_url_expires_and_cannot_become_another_operation() {
     );
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_version_2_upload_is_compared_with_its_claimed_sha256() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("bucket").await;
@@ -124,7 +124,7 @@ async fn a_version_2_upload_is_compared_with_its_claimed_sha256() {
     client.head("/bucket/key").await.expect(404);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_version_4_url_lasts_at_most_seven_days() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("bucket").await;
@@ -136,7 +136,7 @@ async fn a_version_4_url_lasts_at_most_seven_days() {
         .refused(400, "AuthorizationQueryParametersError");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_version_2_header_covers_the_date_the_headers_and_the_operation() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("bucket").await;

@@ -1,10 +1,11 @@
 //! Quotas of buckets and users, through one gateway and through two.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use enfilade_core::api::MetadataClient;
 use enfilade_core::api::document::DocumentEdit;
+use enfilade_core::call::Call as MetadataCall;
+use enfilade_core::testing::Turn;
 use enfilade_gateway::quota::Quota;
 use enfilade_gateway::subject::{QUOTA, Subject};
 use enfilade_placement::BucketId;
@@ -17,7 +18,6 @@ use crate::forms;
 use crate::multipart::{begin, complete, etag, part};
 use crate::support::client::{Answer, Call, Client, Payload, call};
 use crate::support::cluster::Cluster;
-use crate::support::scripted::Turn;
 use crate::versions::versioning;
 
 const ALLOW_ALL: &str = r#"{"Version": "2012-10-17",
@@ -76,7 +76,7 @@ async fn expect_refusal(mut stream: TcpStream) {
     assert!(response.contains("QuotaExceeded"), "{response}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_full_bucket_refuses_growth_and_serves_everything_else() {
     let (cluster, client) = limited("bucket", Some(100_000), Some(3)).await;
     exceeded(client.put("/bucket/a", vec![1; 100_001]).await);
@@ -116,7 +116,7 @@ async fn a_full_bucket_refuses_growth_and_serves_everything_else() {
     assert!(metrics.unwrap().contains(counted));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_body_is_refused_before_it_is_sent_or_as_soon_as_it_is_too_long() {
     let (_cluster, client) = limited("forms", Some(1000), None).await;
     let put = || call("PUT", "/forms/up/key");
@@ -135,7 +135,7 @@ async fn a_body_is_refused_before_it_is_sent_or_as_soon_as_it_is_too_long() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn parts_count_and_an_upload_completes_at_the_quota() {
     let (_cluster, client) = limited("bucket", Some(1000), Some(2)).await;
     client.put("/bucket/source", vec![1; 400]).await.expect(200);
@@ -154,7 +154,7 @@ async fn parts_count_and_an_upload_completes_at_the_quota() {
     assert_eq!(client.get("/bucket/key").await.body, vec![3; 600]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn noncurrent_versions_count_and_delete_markers_do_not() {
     let (_cluster, client) = limited("bucket", Some(30), Some(3)).await;
     let put = async || client.put("/bucket/key", vec![1; 10]).await;
@@ -175,7 +175,7 @@ async fn noncurrent_versions_count_and_delete_markers_do_not() {
     client.put("/bucket/other", "x").await.expect(200);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_user_is_charged_for_its_buckets_whoever_writes_to_them() {
     let cluster = Cluster::start().await;
     let root = cluster.bucket("shared").await;
@@ -200,7 +200,7 @@ async fn a_user_is_charged_for_its_buckets_whoever_writes_to_them() {
     exceeded(root.put("/shared/c", "x").await);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_write_that_is_committing_holds_its_space_after_its_client_has_gone() {
     let (cluster, client) = limited("bucket", Some(10), None).await;
     let barrier = Arc::new(Barrier::new(2));
@@ -249,7 +249,7 @@ async fn concurrent_writers_on_two_gateways_stay_within_the_documented_overshoot
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn one_object_may_take_all_the_space_that_another_gateway_has_freed() {
     let (cluster, first) = limited("bucket", Some(50_000), None).await;
     let second = cluster.add_gateway().await;
@@ -262,15 +262,21 @@ async fn one_object_may_take_all_the_space_that_another_gateway_has_freed() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_bucket_without_a_quota_makes_no_extra_request() {
     let (cluster, client) = limited("limited", Some(1), None).await;
     cluster.bucket("free").await;
     cluster.account("tenant").await;
     set(&cluster, Subject::User("tenant".to_owned()), Some(1), None).await;
-    let before = cluster.metadata.usage_reads.load(Ordering::Relaxed);
+    let is_usage = |call: &MetadataCall| {
+        matches!(
+            call,
+            MetadataCall::Usage { .. } | MetadataCall::Usages { .. }
+        )
+    };
+    let before = cluster.metadata.count(is_usage);
     client.put("/free/key", "unlimited").await.expect(200);
-    assert_eq!(cluster.metadata.usage_reads.load(Ordering::Relaxed), before);
+    assert_eq!(cluster.metadata.count(is_usage), before);
     client.put("/limited/key", "x").await.expect(200);
-    assert!(cluster.metadata.usage_reads.load(Ordering::Relaxed) > before);
+    assert!(cluster.metadata.count(is_usage) > before);
 }

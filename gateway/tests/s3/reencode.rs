@@ -14,6 +14,7 @@ use enfilade_core::api::record::{Content, ObjectRecord};
 use enfilade_core::api::root::RootCommand;
 use enfilade_core::api::work::JobId;
 use enfilade_core::env::Env;
+use enfilade_core::testing::{Turn, eventually};
 use enfilade_gateway::jobs::{self, JobReport, JobSpec, JobState};
 use enfilade_gateway::reencode::kind_of;
 use enfilade_placement::{DriveId, Generation, PoolId};
@@ -22,8 +23,6 @@ use tokio::sync::Barrier;
 use crate::encryption::fixture::{MODES, Mode, PART, Upload, noise};
 use crate::support::client::{Client, call};
 use crate::support::cluster::Cluster;
-use crate::support::eventually;
-use crate::support::scripted::Turn;
 
 const WIDE: &str = "WIDE";
 
@@ -110,7 +109,7 @@ async fn held(cluster: &Cluster, index: usize) -> (JobId, Arc<Barrier>) {
     (id, barrier)
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn all_versions_keep_their_bytes_their_identity_and_their_lock() {
     let cluster = start_cluster().await;
     cluster.add_class(WIDE, PROFILE, Compression::Off).await;
@@ -147,7 +146,7 @@ async fn all_versions_keep_their_bytes_their_identity_and_their_lock() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn encrypted_and_compressed_parts_move_without_keys() {
     let (cluster, client) = start().await;
     let compress = |settings: &mut BucketStorage| {
@@ -175,7 +174,7 @@ async fn encrypted_and_compressed_parts_move_without_keys() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_object_with_many_parts_moves_in_few_commits_and_the_last_changes_its_class() {
     let (cluster, client) = start().await;
     // Compressed, these parts are small, but not small enough to be inline.
@@ -190,10 +189,10 @@ async fn an_object_with_many_parts_moves_in_few_commits_and_the_last_changes_its
     }
     upload.complete().await;
     client.delete("/data/part").await.expect(204);
-    cluster.metadata.requests.lock().unwrap().clear();
+    cluster.metadata.forget_calls();
 
     assert_eq!(convert(&cluster, WIDE, false).await.objects, 1);
-    let requests = std::mem::take(&mut *cluster.metadata.requests.lock().unwrap());
+    let requests = cluster.metadata.writes();
     let sets_class = requests.iter().map(|request| match request.op.base() {
         KeyOp::Amend { change, .. } => matches!(change, Amendment::Reclassify { .. }),
         other => panic!("not an amendment: {other:?}"),
@@ -211,7 +210,7 @@ async fn an_object_with_many_parts_moves_in_few_commits_and_the_last_changes_its
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn chosen_classes_stay_unless_all_are_converted() {
     let (cluster, client) = start().await;
     cluster.add_class("NARROW", "2+1", Compression::Off).await;
@@ -232,7 +231,7 @@ async fn chosen_classes_stay_unless_all_are_converted() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_overwrite_or_a_delete_wins_and_new_tags_stay() {
     let tagging = |method| call(method, "/data/key").query("tagging", "");
     let xml = "<Tagging><TagSet><Tag><Key>a</Key><Value>b</Value></Tag></TagSet></Tagging>";
@@ -260,7 +259,7 @@ async fn an_overwrite_or_a_delete_wins_and_new_tags_stay() {
     futures::future::join_all(races).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_second_conversion_returns_the_blobs_that_the_first_has_moved() {
     let (cluster, client) = start().await;
     let parts = [noise(PART, 1), noise(99_000, 2)];
@@ -287,7 +286,7 @@ async fn a_second_conversion_returns_the_blobs_that_the_first_has_moved() {
     assert!(client.get("/data/key").await.body == parts.concat());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_upload_that_began_earlier_is_converted_after_its_completion() {
     let (cluster, client) = start().await;
     let parts = [noise(99_000, 1)];
@@ -295,7 +294,7 @@ async fn an_upload_that_began_earlier_is_converted_after_its_completion() {
         let upload = open_upload(&client, Mode::Plain, "/data/key", &parts).await;
         convert(&cluster, class, false).await;
         upload.complete().await;
-        assert!(eventually(async || placement(&cluster, "key").await == expected).await);
+        eventually(async || placement(&cluster, "key").await == expected).await;
         assert!(client.get("/data/key").await.body == parts[0]);
     }
 }
@@ -334,7 +333,7 @@ async fn open(cluster: &Cluster, members: Vec<Option<DriveId>>) {
     cluster.apply(command).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_conversion_waits_for_a_volume_without_vacant_members() {
     let prepare = async |cluster: &Cluster, _: &Class| {
         let mut members = drives(cluster);
@@ -347,7 +346,7 @@ async fn a_conversion_waits_for_a_volume_without_vacant_members() {
     assert_eq!(placement(&cluster, "key").await, "WIDE 3+3");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_conversion_waits_for_a_volume_that_survives_as_much_as_the_lower_class() {
     let prepare = async |cluster: &Cluster, _: &Class| {
         let mut members = drives(cluster);
@@ -370,7 +369,7 @@ async fn a_conversion_waits_for_a_volume_that_survives_as_much_as_the_lower_clas
     blocked(prepare, "spread over enough enclosures").await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_conversion_waits_while_the_class_is_full() {
     let prepare = async |cluster: &Cluster, class: &Class| {
         cluster.open_class(class).await;

@@ -154,7 +154,7 @@ impl Site {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_configuration_names_a_registered_remote_and_needs_a_grant() {
     let (here, _there) = sites([false; 2]).await;
     let (client, at) = (&here.client, |method| {
@@ -187,7 +187,7 @@ async fn the_configuration_names_a_registered_remote_and_needs_a_grant() {
         .refused(501, "NotImplemented");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn objects_arrive_with_their_keys_attributes_and_encryption() {
     let (here, there) = sites([true, true]).await;
     here.replicate("<Filter><Prefix>in</Prefix></Filter>").await;
@@ -232,7 +232,7 @@ async fn objects_arrive_with_their_keys_attributes_and_encryption() {
     );
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_multipart_object_keeps_its_etag() {
     let (here, there) = sites([false; 2]).await;
     // The first part is compressed at the source only.
@@ -270,7 +270,7 @@ async fn a_multipart_object_keeps_its_etag() {
     assert!(theirs.body == ours.body);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn deletes_are_replicated_only_on_request() {
     let (here, there) = sites([true, true]).await;
     let delete_version = |id: &str| here.ok(here.call("DELETE", "k").query("versionId", id));
@@ -293,7 +293,7 @@ async fn deletes_are_replicated_only_on_request() {
     assert_eq!(there.history("k").await, ["1", "3"]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_unversioned_delete_spares_the_objects_of_others() {
     let (here, there) = sites([false; 2]).await;
     here.replicate(DELETES).await;
@@ -310,7 +310,7 @@ async fn an_unversioned_delete_spares_the_objects_of_others() {
     assert_eq!(there.history("theirs").await, ["own"]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn tags_change_on_the_same_version() {
     let (here, there) = sites([true, true]).await;
     here.replicate("").await;
@@ -341,7 +341,7 @@ async fn tags_change_on_the_same_version() {
     assert_eq!(values, [None, Some("v".to_owned())]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_lock_is_strengthened_but_never_weakened() {
     let (here, there) = sites([true, true]).await;
     let enabled = "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled>\
@@ -367,7 +367,7 @@ async fn a_lock_is_strengthened_but_never_weakened() {
     assert_eq!(there.history("k").await, ["1"]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_backfill_keeps_the_order_of_versions_and_the_newest_current() {
     let (here, there) = sites([true, true]).await;
     for key in ["hidden", "late", "plain"] {
@@ -392,7 +392,7 @@ async fn a_backfill_keeps_the_order_of_versions_and_the_newest_current() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_recheck_replaces_a_lost_replica() {
     let (here, there) = sites([false; 2]).await;
     here.replicate("").await;
@@ -403,7 +403,7 @@ async fn a_recheck_replaces_a_lost_replica() {
     assert_eq!(there.history("k").await, ["1"]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_backlog_waits_for_the_destination() {
     let (here, there) = sites([true, true]).await;
     here.replicate("").await;
@@ -426,7 +426,7 @@ async fn the_backlog_waits_for_the_destination() {
     assert_eq!(there.history("k").await, ["1", "2"]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_customer_key_fails_visibly_until_no_rule_applies() {
     let (here, there) = sites([false; 2]).await;
     here.replicate("").await;
@@ -453,7 +453,7 @@ async fn a_customer_key_fails_visibly_until_no_rule_applies() {
     assert!(!head().await.expect(200).headers.contains_key(STATUS));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_object_with_a_corrupt_key_fails_and_holds_up_no_other() {
     let (here, there) = sites([true, true]).await;
     here.replicate("").await;
@@ -490,7 +490,7 @@ async fn an_object_with_a_corrupt_key_fails_and_holds_up_no_other() {
     assert_eq!(there.history("key").await, ["2"]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn buckets_that_replicate_to_each_other_converge() {
     let (here, there) = sites([true, true]).await;
     for (site, body) in [(&here, "1"), (&there, "2")] {
@@ -512,7 +512,7 @@ async fn buckets_that_replicate_to_each_other_converge() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_destination_refuses_duplicate_stale_and_unauthorized_replicas() {
     let (_here, there) = sites([true, true]).await;
     let origin = |n: u64| format!("elsewhere/{}/{n}", enfilade_placement::Stamp::new(n));
@@ -549,7 +549,7 @@ async fn a_destination_refuses_duplicate_stale_and_unauthorized_replicas() {
     assert_eq!(there.history("k").await, ["2", "-"]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_replica_gets_the_class_of_the_rule_or_else_that_of_its_bucket() {
     let ((here, there), class) = (sites([true, true]).await, "x-amz-storage-class");
     here.cluster

@@ -7,7 +7,7 @@ use crate::faults::raw;
 use crate::support::client::call;
 use crate::support::cluster::Cluster;
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn headers_and_parameters_that_ask_for_nothing_are_ignored() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("bucket").await;
@@ -41,7 +41,7 @@ async fn headers_and_parameters_that_ask_for_nothing_are_ignored() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn what_would_change_the_meaning_of_a_write_is_refused() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("bucket").await;
@@ -105,7 +105,7 @@ async fn what_would_change_the_meaning_of_a_write_is_refused() {
     assert!(classes.all(|class| class.value() == "client"));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn invalid_ranges_and_dates_are_ignored() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("bucket").await;
@@ -128,7 +128,7 @@ async fn invalid_ranges_and_dates_are_ignored() {
     client.send(obsolete).await.expect(412);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn standard_headers_are_stored_as_text() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("bucket").await;
@@ -161,7 +161,7 @@ async fn standard_headers_are_stored_as_text() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn headers_are_limited_by_size_not_by_number() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("bucket").await;
@@ -186,7 +186,7 @@ async fn headers_are_limited_by_size_not_by_number() {
     );
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_response_in_place_of_100_continue_closes_the_connection() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("bucket").await;
@@ -209,7 +209,7 @@ async fn a_response_in_place_of_100_continue_closes_the_connection() {
     );
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn no_body_is_requested_before_authentication() {
     let cluster = Cluster::start().await;
     let mut client = cluster.bucket("bucket").await;
@@ -229,7 +229,7 @@ async fn no_body_is_requested_before_authentication() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn errors_carry_the_request_id_and_attributes_a_bare_etag() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("bucket").await;

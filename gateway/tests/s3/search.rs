@@ -74,7 +74,7 @@ fn policy(statements: Value) -> String {
     json!({"Version": "2012-10-17", "Statement": statements}).to_string()
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn only_current_objects_are_found_at_every_page_size() {
     let cluster = Cluster::start().await;
     let root = cluster.bucket("data").await;
@@ -117,7 +117,7 @@ async fn only_current_objects_are_found_at_every_page_size() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn bad_requests_are_refused() {
     let cluster = Cluster::start().await;
     let root = cluster.bucket("data").await;
@@ -174,7 +174,7 @@ async fn bad_requests_are_refused() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_caller_learns_nothing_about_objects_and_tags_that_it_may_not_read() {
     let cluster = Cluster::start().await;
     let root = cluster.bucket("data").await;
@@ -241,7 +241,7 @@ fn selected(fixture: &Fixture, action: MoveAction, expression: &str) -> JobSpec 
     spec
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_job_moves_what_a_search_finds() {
     let fixture = Fixture::start().await;
     let (cluster, root) = (&fixture.cluster, &fixture.client);
@@ -279,7 +279,7 @@ async fn a_job_moves_what_a_search_finds() {
     );
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_resumed_job_finishes_a_version_that_no_longer_matches() {
     let fixture = Fixture::start().await;
     let (cluster, root, mut id) = (&fixture.cluster, &fixture.client, None);

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
+use enfilade_core::testing::until;
 use enfilade_gateway::access::{AccessObserver, AccessRecord};
 use enfilade_gateway::jobs::MoveAction;
 use enfilade_placement::seed::SplitMix64;
@@ -17,7 +18,6 @@ use crate::compression::set_compression;
 use crate::encryption::fixture::{MODES, Mode};
 use crate::support::client::{Answer, Call, Client, call};
 use crate::support::cluster::Cluster;
-use crate::support::until;
 use crate::tiering::fixture::{COLD, Fixture};
 
 const PATH: &str = "/data/key";
@@ -119,7 +119,7 @@ async fn unread(client: &Client, query: Call) -> impl Sized + use<> {
     (connection, response)
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn every_stored_form_gives_the_same_rows() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("data").await;
@@ -156,7 +156,7 @@ async fn every_stored_form_gives_the_same_rows() {
     assert_eq!(Events::rows(count.await), "0\n");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_tiered_object_is_queried_without_a_recall() {
     let fixture = Fixture::start().await;
     fixture.client.put(PATH, table(60_000)).await.expect(200);
@@ -166,7 +166,7 @@ async fn a_tiered_object_is_queried_without_a_recall() {
     assert!(!fixture.record("key").await.is_local());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn nodes_filter_only_at_level_2_and_the_metrics_show_it() {
     let (table, expected) = (table(200_000), sevens(0..200_000));
     for (cluster, is_pushed) in [
@@ -185,7 +185,7 @@ async fn nodes_filter_only_at_level_2_and_the_metrics_show_it() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_scan_range_selects_the_records_that_start_in_it() {
     let (cluster, client) = with_table(Cluster::start().await, table(200_000)).await;
     let start_of = |id: usize| 8 + 11 * id;
@@ -220,7 +220,7 @@ fn seeded_table(random: &mut SplitMix64, awkward: usize) -> Bytes {
     text.into()
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn pushdown_gives_the_events_of_the_assembled_path_also_with_two_enclosures_down() {
     for (seed, awkward) in [(1, 0), (2, 5), (3, 50), (4, 500)] {
         let mut random = SplitMix64::new(seed);
@@ -257,7 +257,7 @@ async fn pushdown_gives_the_events_of_the_assembled_path_also_with_two_enclosure
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_long_expression_is_accepted_up_to_the_limit() {
     let (_cluster, client) = with_table(Cluster::start().await, table(20)).await;
     // Escaping makes this body five times as long as its expression.
@@ -279,7 +279,7 @@ impl AccessObserver for Outcomes {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_late_failure_is_an_event_without_an_end_and_is_recorded() {
     let table = [&table(60_000)[..], b"many,7\n"].concat();
     let (cluster, client) = with_table(Cluster::start().await, table.into()).await;
@@ -298,7 +298,7 @@ async fn a_late_failure_is_an_event_without_an_end_and_is_recorded() {
     assert_eq!(metric(&cluster, "queries_total", "error"), 1);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_query_ends_when_its_client_leaves_or_stops_reading() {
     // 200 MB of output, which no socket buffers hold.
     let wide = format!("SELECT '{}' FROM S3Object", "x".repeat(1000));

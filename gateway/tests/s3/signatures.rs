@@ -3,7 +3,7 @@
 use crate::support::client::{Payload, call};
 use crate::support::cluster::Cluster;
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_wrong_signature_an_unknown_key_and_a_skewed_clock_are_told_apart() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("bucket").await;
@@ -38,7 +38,7 @@ async fn a_wrong_signature_an_unknown_key_and_a_skewed_clock_are_told_apart() {
     client.get("/bucket/key").await.refused(404, "NoSuchKey");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn presigned_urls_work_until_they_expire_and_only_as_signed() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("bucket").await;
@@ -86,7 +86,7 @@ async fn presigned_urls_work_until_they_expire_and_only_as_signed() {
     client.get("/bucket/mine").await.refused(404, "NoSuchKey");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_body_that_is_not_what_was_signed_leaves_nothing() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("bucket").await;
@@ -114,7 +114,7 @@ async fn body_of(body: &mut http_body_util::Full<bytes::Bytes>) -> Vec<u8> {
     body.collect().await.unwrap().to_bytes().to_vec()
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn what_is_not_offered_is_not_implemented_and_changes_nothing() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("bucket").await;
@@ -133,7 +133,7 @@ async fn what_is_not_offered_is_not_implemented_and_changes_nothing() {
     assert_eq!(client.get("/bucket/key").await.expect(200).text(), "kept");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn buckets_are_hosts_under_a_domain_and_paths_elsewhere() {
     let cluster = Cluster::with(|settings| settings.s3.domains.push("s3.test".to_owned())).await;
     let client = cluster.bucket("bucket").await;
@@ -146,7 +146,7 @@ async fn buckets_are_hosts_under_a_domain_and_paths_elsewhere() {
     assert_eq!(client.send(get).await.expect(200).text(), "hosted");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn any_signing_region_is_accepted_and_verified() {
     let cluster = Cluster::start().await;
     let mut client = cluster.bucket("bucket").await;
@@ -167,7 +167,7 @@ async fn any_signing_region_is_accepted_and_verified() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_header_cannot_be_added_by_extending_the_list_of_signed_headers() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("bucket").await;
@@ -184,7 +184,7 @@ async fn a_header_cannot_be_added_by_extending_the_list_of_signed_headers() {
     client.get("/bucket/mine").await.expect(404);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn ignored_headers_and_parameters_are_still_covered_by_the_signature() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("bucket").await;
@@ -205,7 +205,7 @@ async fn ignored_headers_and_parameters_are_still_covered_by_the_signature() {
         .refused(403, "SignatureDoesNotMatch");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_chunked_body_needs_its_last_chunk_and_authentic_trailers() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("bucket").await;
@@ -228,7 +228,7 @@ async fn a_chunked_body_needs_its_last_chunk_and_authentic_trailers() {
     client.send(put).await.expect(200);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn session_tokens_and_version_2_headers_are_refused() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("bucket").await;
@@ -245,7 +245,7 @@ async fn session_tokens_and_version_2_headers_are_refused() {
     client.exchange(old).await.refused(400, "InvalidRequest");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_trailer_that_is_not_announced_is_refused() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("bucket").await;

@@ -109,7 +109,7 @@ fn trust(principal: &str) -> Value {
     json!({"Effect": "Allow", "Action": "sts:AssumeRole", "Principal": {"AWS": principal}})
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_trusted_user_assumes_a_role_until_it_is_replaced() {
     let cluster = Cluster::start().await;
     cluster.bucket("data").await;
@@ -146,7 +146,7 @@ async fn a_trusted_user_assumes_a_role_until_it_is_replaced() {
     worker.get("/data/k").await.refused(400, "InvalidToken");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_session_policy_only_narrows_and_cannot_be_shed() {
     let cluster = Cluster::start().await;
     let root = cluster.bucket("data").await;
@@ -164,7 +164,7 @@ async fn a_session_policy_only_narrows_and_cannot_be_shed() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_session_token_ends_with_its_user() {
     let cluster = Cluster::start().await;
     cluster.bucket("data").await;
@@ -194,7 +194,7 @@ async fn a_session_token_ends_with_its_user() {
         .refused(403, "InvalidAccessKeyId");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_malformed_parameter_is_named() {
     let cluster = Cluster::start().await;
     let root = cluster.client();
@@ -229,7 +229,7 @@ async fn a_malformed_parameter_is_named() {
     answer.refused(400, "ValidationError");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn every_signed_action_needs_a_signature_over_its_body() {
     let cluster = Cluster::start().await;
     let root = cluster.client();
@@ -248,7 +248,7 @@ async fn every_signed_action_needs_a_signature_over_its_body() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_cluster_at_level_1_names_the_upgrade() {
     let cluster = Cluster::at_level_1().await;
     let root = cluster.client();

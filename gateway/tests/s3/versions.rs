@@ -27,7 +27,7 @@ async fn listed(client: &Client, parameters: &[(&str, &str)]) -> Answer {
     client.send(list).await.expect(200)
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn versioning_is_switched_on_and_suspended_and_never_off() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("bucket").await;
@@ -45,7 +45,7 @@ async fn versioning_is_switched_on_and_suspended_and_never_off() {
         .refused(400, "MalformedXML");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn versions_are_read_and_deleted_by_their_ids_and_a_marker_hides_them() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("bucket").await;
@@ -112,7 +112,7 @@ async fn versions_are_read_and_deleted_by_their_ids_and_a_marker_hides_them() {
     client.get("/bucket/key").await.refused(404, "NoSuchKey");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_null_version_is_replaced_when_versioning_is_suspended() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("bucket").await;
@@ -148,7 +148,7 @@ async fn the_null_version_is_replaced_when_versioning_is_suspended() {
     client.get("/plain/key").await.refused(404, "NoSuchKey");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn versions_are_listed_with_their_markers_in_pages_of_any_size() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("bucket").await;
@@ -200,7 +200,7 @@ async fn versions_are_listed_with_their_markers_in_pages_of_any_size() {
     client.send(wrong).await.refused(400, "InvalidArgument");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_older_version_is_brought_back_by_a_copy_onto_its_own_key() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("bucket").await;

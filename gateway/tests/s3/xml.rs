@@ -22,7 +22,7 @@ fn with_xml() -> [Call; 4] {
     .map(|request| request.payload(Payload::Unsigned))
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_multi_delete_deletes_exactly_the_key_that_its_xml_names() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("bucket").await;
@@ -56,7 +56,7 @@ async fn a_multi_delete_deletes_exactly_the_key_that_its_xml_names() {
     client.head("/bucket/a").await.expect(200);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_bucket_with_tags_is_not_created() {
     let cluster = Cluster::start().await;
     let client = cluster.client();
@@ -69,7 +69,7 @@ async fn a_bucket_with_tags_is_not_created() {
     client.head("/bucket").await.expect(404);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn oversized_xml_is_refused_before_it_arrives() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("bucket").await;
@@ -84,7 +84,7 @@ async fn oversized_xml_is_refused_before_it_arrives() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn unfinished_xml_bodies_hold_up_no_other_request() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("bucket").await;
@@ -103,7 +103,7 @@ async fn unfinished_xml_bodies_hold_up_no_other_request() {
     assert_eq!(deleted.elements("Deleted").len(), 1);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_carriage_return_is_escaped_in_responses_but_not_in_objects() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("bucket").await;

@@ -252,7 +252,7 @@ mod tests {
         (start.chain(filler).boxed(), taken)
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn nothing_before_the_file_is_read_without_limit() {
         let value = KEY.trim_end();
         for start in ["", "--b", "--b\r\nContent-Disposition: ", value] {
@@ -266,7 +266,7 @@ mod tests {
         }
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn the_file_is_read_no_faster_than_it_is_consumed() {
         let (body, taken) = endless(&format!("{KEY}{FILE}"));
         let mut form = Form::read(TYPE, body).await.unwrap();

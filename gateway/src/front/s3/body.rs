@@ -228,7 +228,7 @@ mod tests {
         Ok(String::from_utf8(all).unwrap())
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_body_of_the_announced_length_passes() {
         assert_eq!(
             read(vec![Ok("ab"), Ok(""), Ok("c")], 3).await.unwrap(),
@@ -237,7 +237,7 @@ mod tests {
         assert_eq!(read(vec![], 0).await.unwrap(), "");
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_shorter_or_longer_body_is_incomplete() {
         for (pieces, len) in [
             (vec![Ok("ab")], 3),
@@ -251,7 +251,7 @@ mod tests {
         }
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn an_error_at_the_very_end_is_reported_before_the_last_piece() {
         for code in [
             S3ErrorCode::SignatureDoesNotMatch,
@@ -266,7 +266,7 @@ mod tests {
         }
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_body_that_takes_too_long_in_all_is_given_up() {
         let times = BodyTimes {
             whole: Duration::ZERO,
@@ -277,6 +277,7 @@ mod tests {
         let fault = BodyErrorSlot::default();
         let body = CheckedBody::new(Some(blob), 1 << 40, times, &Env::real(), &fault);
         let mut body = body.open().await.unwrap();
+        tokio::time::advance(Duration::from_millis(1)).await;
         let error = loop {
             if let Err(error) = body.next().await.unwrap() {
                 break error;

@@ -212,7 +212,7 @@ mod tests {
         exchange.answer(response).into_body()
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_download_is_counted_by_how_it_ends() {
         for (end, outcome) in [
             (None, Outcome::Success),

@@ -214,11 +214,11 @@ impl<B: Body<Data = Bytes, Error: Unpin> + Unpin> Body for BatchedBody<B> {
 
 #[cfg(test)]
 mod tests {
+    use enfilade_core::env::Env;
     use futures::FutureExt;
     use http_body_util::BodyExt;
 
     use super::*;
-    use crate::path::tests::clock::pausable_env;
     use crate::path::tests::noise;
 
     const CHUNK: usize = 64 << 10;
@@ -246,7 +246,7 @@ mod tests {
     fn body(bytes: &[u8], memory: &SendingMemory) -> BatchedBody<Script> {
         let step = |chunk| Some(Ok(Bytes::copy_from_slice(chunk)));
         let script = Script(bytes.chunks(CHUNK).map(step).collect());
-        let clock = pausable_env(1).clock;
+        let clock = Env::seeded(1).clock;
         BatchedBody::joined(script, memory, &clock)
     }
 

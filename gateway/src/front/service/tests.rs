@@ -12,6 +12,7 @@ use enfilade_core::api::document::{DocumentEdit, DocumentKey};
 use enfilade_core::api::memory::MemoryMetadata;
 use enfilade_core::api::root::{Birth, RootCommand};
 use enfilade_core::env::Env;
+use enfilade_core::testing::pace;
 use enfilade_crypto::keyring::Keyring;
 use enfilade_iam::{AccessKey, Caller, ROOT_ACCOUNT, User, directory, secret_context};
 use enfilade_placement::{ClusterId, EnclosureId, Incarnation};
@@ -43,6 +44,7 @@ struct Fixture {
 
 impl Fixture {
     async fn start() -> Self {
+        pace();
         let (env, cluster) = (Env::real(), ClusterId::new(1));
         let birth = Birth {
             cluster,
@@ -214,7 +216,7 @@ fn assert_denied(response: &Answer, request: &Call) {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn no_row_is_shadowed_and_s3s_routes_each_to_the_same_action() {
     let fixture = Fixture::start().await;
     for operation in OPERATIONS {
@@ -232,7 +234,7 @@ async fn no_row_is_shadowed_and_s3s_routes_each_to_the_same_action() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn every_operation_refuses_an_anonymous_caller_and_an_unrelated_user() {
     let fixture = Fixture::start().await;
     let upload = fixture.populate().await;
@@ -276,7 +278,7 @@ async fn every_operation_refuses_an_anonymous_caller_and_an_unrelated_user() {
     assert_eq!(fixture.client.get("/bucket/key").await.text(), "data");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn what_is_routed_without_the_table_refuses_an_anonymous_caller() {
     let Fixture {
         client, _server, ..
@@ -297,7 +299,7 @@ async fn what_is_routed_without_the_table_refuses_an_anonymous_caller() {
     client.get("/bucket/key").await.expect(404);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn every_operation_obeys_a_denial_of_its_own_action() {
     let fixture = Fixture::start().await;
     let upload = fixture.populate().await;
@@ -316,7 +318,7 @@ async fn every_operation_obeys_a_denial_of_its_own_action() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn every_xml_body_is_subject_to_the_buffering_limit() {
     let fixture = Fixture::start().await;
     assert_eq!(row("PutBucketVersioning").body, BodyKind::Xml);
@@ -335,7 +337,7 @@ async fn every_xml_body_is_subject_to_the_buffering_limit() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_source_of_every_copy_is_authorized() {
     let fixture = Fixture::start().await;
     let upload = fixture.populate().await;
@@ -354,7 +356,7 @@ async fn the_source_of_every_copy_is_authorized() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn each_key_of_a_multi_delete_is_authorized() {
     let fixture = Fixture::start().await;
     let (client, operation) = (&fixture.client, row("DeleteObjects"));
@@ -375,7 +377,7 @@ async fn each_key_of_a_multi_delete_is_authorized() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn no_handler_runs_under_the_authorization_of_another_action() {
     let fixture = Fixture::start().await;
     let context = fixture.admitted(row("HeadBucket")).await;
@@ -384,7 +386,7 @@ async fn no_handler_runs_under_the_authorization_of_another_action() {
     fixture.client.head("/bucket").await.expect(200);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_response_is_withheld_unless_the_handler_authorized_the_record() {
     let fixture = Fixture::start().await;
     fixture.populate().await;
@@ -404,7 +406,7 @@ async fn a_response_is_withheld_unless_the_handler_authorized_the_record() {
     context.check_record_authorized().unwrap();
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_recreated_bucket_does_not_inherit_a_decision() {
     let fixture = Fixture::start().await;
     let stranger = fixture.user("stranger", OTHER_ACCOUNT).await;

@@ -190,7 +190,6 @@ fn protected(text: &str) -> Result<Uri, String> {
 
 #[cfg(test)]
 mod tests {
-    use enfilade_core::env::Clock;
     use serde_json::json;
 
     use super::*;
@@ -236,24 +235,6 @@ mod tests {
         }
     }
 
-    #[derive(Default)]
-    struct ManualClock(Mutex<Duration>);
-
-    #[async_trait]
-    impl Clock for ManualClock {
-        fn now(&self) -> Duration {
-            *self.0.lock()
-        }
-
-        fn wall_ms(&self) -> u64 {
-            0
-        }
-
-        async fn sleep(&self, time: Duration) {
-            *self.0.lock() += time;
-        }
-    }
-
     fn issuer(url: &str, jwks_url: Option<&str>) -> Issuer {
         Issuer {
             url: url.to_owned(),
@@ -261,11 +242,10 @@ mod tests {
         }
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn keys_are_cached_and_fetched_again_at_a_limited_rate() {
         let (site, cache) = Site::with(json!({"issuer": URL, "jwks_uri": KEYS}));
-        let mut env = Env::seeded(1);
-        env.clock = Arc::new(ManualClock::default());
+        let env = Env::seeded(1);
         let id = async |wanted| {
             let keys = cache.keys(&env, issuer(URL, None), Some(wanted)).await?;
             keys[0].common.key_id.clone()
@@ -292,7 +272,7 @@ mod tests {
         assert_eq!(site.requests(), [DISCOVERY]);
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn only_registered_addresses_are_requested() {
         let env = Env::seeded(1);
         for discovery in [

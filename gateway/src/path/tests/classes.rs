@@ -1,5 +1,7 @@
 //! Writes to the volumes of storage classes (PROTOCOLS 14 and 15).
 
+use std::time::Duration;
+
 use enfilade_core::api::class::{Class, Pool};
 use enfilade_placement::{PoolId, VolumeKind};
 use futures::StreamExt as _;
@@ -31,7 +33,7 @@ async fn refusal(cluster: &Cluster, kind: VolumeKind) -> String {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_blob_goes_only_to_the_volumes_of_its_kind() {
     for standard in ["2+1", "4+2"] {
         let cluster = Cluster::bare(profile(standard), 6, |_| {}).await;
@@ -61,7 +63,7 @@ async fn a_blob_goes_only_to_the_volumes_of_its_kind() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_class_without_volumes_or_space_is_refused_by_name_while_another_takes_writes() {
     let impatient = |s: &mut PathSettings| s.volume_wait = Duration::from_millis(50);
     for (fill, cause) in [(10, CLASS_UNAVAILABLE), (91, STORAGE_FULL)] {

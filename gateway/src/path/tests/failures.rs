@@ -1,6 +1,5 @@
 //! Members that fail, hang, move or lie.
 
-use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use enfilade_core::api::MetadataClient;
@@ -8,11 +7,12 @@ use enfilade_core::api::command::{Conditions, KeyOp, WriteRequest};
 use enfilade_core::api::heartbeat::{DriveBeat, Heartbeat};
 use enfilade_core::api::record::{Content, Extent, Place};
 use enfilade_core::api::root::RootCommand;
+use enfilade_core::testing::eventually;
 use enfilade_placement::{EnclosureId, EnclosureState, Epoch, RequestId, VolumeState};
 use enfilade_storage_node::api::error::ShardError;
 use futures::StreamExt;
 
-use super::{Cluster, content, noise, pieces, profile, until};
+use super::{Cluster, content, noise, pieces, profile, };
 use crate::path::settings::PathSettings;
 use crate::path::types::{ReadError, STORAGE_FULL, WriteError};
 
@@ -22,7 +22,7 @@ fn hedge_late(settings: &mut PathSettings) {
     (settings.hedge_start, settings.hedge_min, settings.hedge_max) = (delay, delay, delay);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_member_that_fails_ends_the_extent_and_its_volume_is_suspended() {
     let cluster = Cluster::start(profile("4+2"), 12, |_| {}).await;
     // Only one volume has no member that fails after three appends.
@@ -51,7 +51,7 @@ async fn a_member_that_fails_ends_the_extent_and_its_volume_is_suspended() {
         let failed = extents[0].volume;
         let changes = cluster.view.changes();
         let state = || changes.borrow().volumes[&failed].state;
-        until(|| state() == VolumeState::Suspended).await;
+        eventually(async || state() == VolumeState::Suspended).await;
     }
     for enclosure in 7..=12 {
         cluster.nodes.at(enclosure).stop_after_appends(u32::MAX);
@@ -63,7 +63,7 @@ async fn a_member_that_fails_ends_the_extent_and_its_volume_is_suspended() {
     );
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_member_that_is_late_does_not_hold_a_write_for_long() {
     let change = |s: &mut crate::path::settings::PathSettings| {
         // The healthy members must meet the deadline on a busy machine.
@@ -82,7 +82,7 @@ async fn a_member_that_is_late_does_not_hold_a_write_for_long() {
     );
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_busy_member_is_waited_for() {
     let cluster = Cluster::start(profile("2+1"), 3, |_| {}).await;
     cluster.nodes.at(2).refuse(Some(ShardError::Busy));
@@ -112,7 +112,7 @@ async fn a_busy_member_is_waited_for() {
     );
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_volume_that_the_nodes_have_closed_is_left_without_a_report() {
     let cluster = Cluster::start(profile("2+1"), 6, |_| {}).await;
     for enclosure in 4..=6 {
@@ -139,7 +139,7 @@ async fn a_volume_that_the_nodes_have_closed_is_left_without_a_report() {
     );
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn without_a_usable_volume_a_write_is_refused_and_with_one_it_goes_on() {
     let change =
         |s: &mut crate::path::settings::PathSettings| s.volume_wait = Duration::from_millis(50);
@@ -147,8 +147,8 @@ async fn without_a_usable_volume_a_write_is_refused_and_with_one_it_goes_on() {
     let bytes = noise(100_000, 1);
     let error = cluster.write(&bytes, 50_000).await.unwrap_err();
     assert!(matches!(error, WriteError::NoVolume(_)), "{error}");
-    until(|| cluster.path.inner.write_budget.used() == 0).await;
-    assert_eq!(cluster.metadata.writes.load(Ordering::SeqCst), 0);
+    eventually(async || cluster.path.inner.write_budget.used() == 0).await;
+    assert_eq!(cluster.metadata.writes().len(), 0);
 
     let cluster = Cluster::bare(profile("2+1"), 3, |_| {}).await;
     let opened = async {
@@ -166,7 +166,7 @@ async fn without_a_usable_volume_a_write_is_refused_and_with_one_it_goes_on() {
 }
 
 /// PROTOCOLS 14.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_gateway_that_reaches_no_node_leaves_volumes_for_the_others() {
     let change = |s: &mut PathSettings| {
         s.volume_wait = Duration::from_millis(50);
@@ -184,22 +184,22 @@ async fn a_gateway_that_reaches_no_node_leaves_volumes_for_the_others() {
             .filter(|state| *state == VolumeState::Suspended)
             .count()
     };
-    until(|| suspended() > 0).await;
+    eventually(async || suspended() > 0).await;
     cluster.view.refresh().await.unwrap();
     assert_eq!(suspended(), 1);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_write_outlasts_an_election_in_which_every_volume_fails() {
     let change = |s: &mut PathSettings| {
         s.volume_wait = Duration::from_secs(240);
         s.shun_time = Duration::from_millis(1);
     };
     let cluster = Cluster::start(profile("2+1"), 3, change).await;
-    cluster.metadata.silent.store(true, Ordering::SeqCst);
+    cluster.metadata.set_silent(true);
     cluster.nodes.at(1).stop();
     let recover = async {
-        until(|| cluster.path.metrics().extents_ended.get() > 30).await;
+        eventually(async || cluster.path.metrics().extents_ended.get() > 30).await;
         cluster.nodes.at(1).start();
         std::future::pending().await
     };
@@ -208,7 +208,7 @@ async fn a_write_outlasts_an_election_in_which_every_volume_fails() {
         written = cluster.write(&bytes, 50_000) => written.unwrap(),
         () = recover => unreachable!(),
     };
-    cluster.metadata.silent.store(false, Ordering::SeqCst);
+    cluster.metadata.set_silent(false);
     let read = cluster.read(&content(&written), 0..u64::MAX).await;
     assert_eq!(read.unwrap(), bytes);
 }
@@ -231,7 +231,7 @@ pub(super) async fn report_fill(cluster: &Cluster, percents: &[u64]) {
 }
 
 /// PROTOCOLS 15.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_full_cluster_refuses_a_write_without_waiting_and_accepts_it_when_space_is_back() {
     let patient = |s: &mut PathSettings| s.volume_wait = Duration::from_secs(3600);
     let cluster = Cluster::bare(profile("2+1"), 4, patient).await;
@@ -257,7 +257,7 @@ async fn a_full_cluster_refuses_a_write_without_waiting_and_accepts_it_when_spac
 }
 
 /// PROTOCOLS 15.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_cluster_is_not_full_while_a_drive_with_space_is_only_down() {
     let impatient = |s: &mut PathSettings| s.volume_wait = Duration::from_millis(50);
     let cluster = Cluster::bare(profile("2+1"), 4, impatient).await;
@@ -272,7 +272,7 @@ async fn a_cluster_is_not_full_while_a_drive_with_space_is_only_down() {
     );
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_volume_with_vacant_members_takes_writes_down_to_k_and_one() {
     for vacant in [vec![0], vec![4], vec![2, 5], vec![0, 1]] {
         let cluster = Cluster::bare(profile("4+3"), 7, |s| s.inline_limit = 100).await;
@@ -289,7 +289,7 @@ async fn a_volume_with_vacant_members_takes_writes_down_to_k_and_one() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_late_member_is_replaced_by_parity() {
     let change = |s: &mut crate::path::settings::PathSettings| {
         s.hedge_start = Duration::from_millis(20);
@@ -326,7 +326,7 @@ async fn a_late_member_is_replaced_by_parity() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_member_that_is_known_to_be_down_is_not_asked() {
     let cluster = Cluster::start(profile("2+1"), 3, hedge_late).await;
     let bytes = noise(100_000, 1);
@@ -344,7 +344,7 @@ async fn a_member_that_is_known_to_be_down_is_not_asked() {
     assert_eq!(cluster.path.metrics().faults.get(), 0);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_refusal_by_epoch_is_an_erasure_when_asking_again_does_not_help() {
     let cluster = Cluster::start(profile("2+1"), 3, |_| {}).await;
     let bytes = noise(100_000, 1);
@@ -366,7 +366,7 @@ async fn a_refusal_by_epoch_is_an_erasure_when_asking_again_does_not_help() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_shard_that_moved_is_read_where_it_is_now() {
     let cluster = Cluster::bare(profile("2+1"), 4, hedge_late).await;
     let opened = cluster.open(0, &[]).await;
@@ -396,7 +396,7 @@ async fn a_shard_that_moved_is_read_where_it_is_now() {
     moved.members[1] = cluster.nodes.topology().drives.keys().copied().nth(3);
     cluster.copy_shard(&sealed, &moved, 1, &written.blob).await;
     let current = moved.epoch;
-    cluster.metadata.moved.lock().unwrap().insert(volume, moved);
+    cluster.report_moved(moved);
     cluster
         .nodes
         .at(2)
@@ -409,7 +409,7 @@ async fn a_shard_that_moved_is_read_where_it_is_now() {
     assert_eq!(cluster.path.metrics().faults.get(), 0);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn more_than_m_absent_is_lost_while_a_record_names_it_and_gone_after() {
     let cluster = Cluster::start(profile("4+2"), 6, |_| {}).await;
     let written = cluster.write(&noise(100_000, 1), 50_000).await.unwrap();
@@ -452,19 +452,19 @@ async fn delete(cluster: &Cluster) {
 }
 
 /// PROTOCOLS 20.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_oldest_read_is_told_and_one_that_loses_its_blob_breaks_off() {
     let told_often = |s: &mut PathSettings| s.reads_told = Duration::from_millis(5);
     let cluster = Cluster::start(profile("4+2"), 6, told_often).await;
     let len = 1_000_000;
     let written = cluster.write(&noise(len, 1), 50_000).await.unwrap();
     let content = cluster.commit("key", &written).await;
-    let said = || cluster.metadata.beats.lock().unwrap().last().cloned();
-    until(|| said().is_some_and(|beat| beat.oldest_read.is_none())).await;
+    let said = || cluster.metadata.last_beat();
+    eventually(async || said().is_some_and(|beat| beat.oldest_read.is_none())).await;
     let key = cluster.key("key");
     let mut stream = cluster.path.read(key, content, 0..u64::MAX).await.unwrap();
     let mut came = stream.next().await.unwrap().unwrap().len();
-    until(|| said().is_some_and(|beat| beat.oldest_read.is_some())).await;
+    eventually(async || said().is_some_and(|beat| beat.oldest_read.is_some())).await;
     // It was deleted, and its garbage waited as long as it could.
     delete(&cluster).await;
     (1..=3).for_each(|enclosure| cluster.nodes.at(enclosure).stop());
@@ -479,11 +479,11 @@ async fn the_oldest_read_is_told_and_one_that_loses_its_blob_breaks_off() {
         "{error}"
     );
     drop(stream);
-    until(|| said().is_some_and(|beat| beat.oldest_read.is_none())).await;
+    eventually(async || said().is_some_and(|beat| beat.oldest_read.is_none())).await;
 }
 
 /// PROTOCOLS 20.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_object_of_many_extents_is_read_to_its_end_though_it_was_deleted() {
     let cluster = Cluster::start(profile("4+2"), 6, |_| {}).await;
     let bytes = noise(1_200_000, 1);
@@ -509,7 +509,7 @@ async fn an_object_of_many_extents_is_read_to_its_end_though_it_was_deleted() {
     assert!(read.unwrap() == bytes);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn members_that_just_failed_are_asked_when_there_is_no_other_way() {
     let cluster = Cluster::start(profile("4+2"), 6, |_| {}).await;
     let bytes = noise(100_000, 1);

@@ -10,6 +10,8 @@ use bytes::Bytes;
 use enfilade_core::api::query::BlobAt;
 use enfilade_core::api::record::{Content, Layout, Place};
 use enfilade_core::api::root::RootCommand;
+use enfilade_core::env::Env;
+use enfilade_core::testing::fast_forward;
 use enfilade_placement::seed::SplitMix64;
 use enfilade_placement::{EnclosureId, Stamp};
 use enfilade_query::Error;
@@ -24,7 +26,6 @@ use enfilade_storage_node::api::read::{
 use enfilade_storage_node::api::{Nodes, ShardClient};
 use parking_lot::Mutex;
 
-use super::clock::pausable_env;
 use super::{Cluster, content, profile};
 use crate::path::settings::PathSettings;
 use crate::path::types::ReadContent;
@@ -137,7 +138,7 @@ async fn store(
     mut bytes: &[u8],
     random: &mut SplitMix64,
 ) -> (ReadContent, Vec<BlobAt>) {
-    let (mut rows, mut offset) = (Vec::new(), 0);
+    let (mut rows, mut inlines, mut offset) = (Vec::new(), Vec::new(), 0);
     let failing = cluster.nodes.at(1 + random.index(8) as u32);
     failing.stop_after_appends(2);
     while !bytes.is_empty() {
@@ -145,17 +146,12 @@ async fn store(
         let (part, rest) = bytes.split_at(bytes.len().min(1 + random.index(most)));
         let written = cluster.write(part, 9_999).await.unwrap();
         let (blob, inline) = (written.blob, written.inline);
-        cluster
-            .metadata
-            .inline
-            .lock()
-            .unwrap()
-            .insert(blob.id, inline);
+        inlines.push(inline);
         rows.push(BlobAt { offset, blob });
         (bytes, offset) = (rest, offset + part.len() as u64);
     }
     failing.start();
-    *cluster.metadata.rows.lock().unwrap() = rows.clone();
+    cluster.report_parts(rows.clone(), inlines);
     let content = match random.index(2) {
         0 => Content::Blobs(rows.iter().map(|row| row.blob.clone()).collect()),
         _ => Content::Rows {
@@ -173,7 +169,7 @@ async fn store(
     )
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn pushdown_agrees_with_the_assembled_path_also_with_two_enclosures_down() {
     let (mut healthy, mut degraded) = (Tally::default(), Tally::default());
     let (mut inline, mut shortened, mut switched) = (0, 0, 0);
@@ -308,9 +304,9 @@ impl Table {
         };
         let (calls, nodes): (_, Arc<dyn Nodes>) = (Arc::default(), cluster.nodes.clone());
         let nodes = Arc::new(Observed(nodes, 0, Arc::clone(&calls)));
-        let (env, view) = (pausable_env(1), Arc::clone(&cluster.view));
+        let (env, view) = (Env::seeded(1), Arc::clone(&cluster.view));
         cluster.path = DataPath::new(settings, env, cluster.metadata.clone(), nodes, view);
-        tokio::time::pause();
+        fast_forward();
         Self {
             cluster,
             object,
@@ -354,7 +350,7 @@ async fn drain(read: &mut FilteredRead, rejects: bool) -> Tally {
     tally
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_selective_query_needs_few_calls_and_no_reads() {
     let table = Table::new().await;
     let mut read = table.open(Table::SELECTIVE);
@@ -365,7 +361,7 @@ async fn a_selective_query_needs_few_calls_and_no_reads() {
     assert_eq!(table.cluster.path.inner.read_budget.used(), 0);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_query_that_ends_early_has_scanned_only_a_few_stripes() {
     let table = Table::new().await;
     let mut read = table.open(Table::SELECTIVE);
@@ -377,7 +373,7 @@ async fn a_query_that_ends_early_has_scanned_only_a_few_stripes() {
     assert_eq!(table.cluster.path.inner.read_budget.used(), 0);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_hung_node_costs_one_timeout_and_only_its_units_are_decoded() {
     let table = Table::new().await;
     table.calls.lock().hung = Some(2);
@@ -392,7 +388,7 @@ async fn a_hung_node_costs_one_timeout_and_only_its_units_are_decoded() {
     assert_eq!((calls.filters[&2], calls.reads.get(&2)), (3, None));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn nodes_are_rarely_called_while_their_results_are_useless() {
     let table = Table::new().await;
     let rejected = drain(&mut table.open(Table::SELECTIVE), true).await;
@@ -404,15 +400,14 @@ async fn nodes_are_rarely_called_while_their_results_are_useless() {
 }
 
 /// PROTOCOLS 16 and 20.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_paused_query_holds_no_budget_but_keeps_its_watermark_and_its_place() {
     let table = Table::new().await;
     let (cluster, mut read) = (&table.cluster, table.open(Table::SELECTIVE));
     let reports_a_read = async || {
-        cluster.metadata.beats.lock().unwrap().clear();
+        cluster.metadata.forget_calls();
         tokio::time::sleep(Duration::from_secs(6)).await;
-        let beats = cluster.metadata.beats.lock().unwrap();
-        beats.last().unwrap().oldest_read.is_some()
+        cluster.metadata.last_beat().unwrap().oldest_read.is_some()
     };
     for unit in 0..Table::LEN / UNIT {
         let Some(Span::Filtered(result)) = read.next().await else {
@@ -434,7 +429,7 @@ async fn a_paused_query_holds_no_budget_but_keeps_its_watermark_and_its_place() 
 }
 
 /// PROTOCOLS 21.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_shard_that_moved_is_filtered_where_it_is_now() {
     let table = Table::new().await;
     let cluster = &table.cluster;
@@ -461,12 +456,12 @@ async fn a_shard_that_moved_is_filtered_where_it_is_now() {
     moved.members[1] = cluster.nodes.topology().drives.keys().copied().nth(6);
     cluster.copy_shard(&sealed, &moved, 1, blob).await;
     let current = moved.epoch;
-    cluster.metadata.moved.lock().unwrap().insert(volume, moved);
+    cluster.report_moved(moved);
     cluster
         .nodes
         .at(2)
         .refuse(Some(ShardError::StaleEpoch { volume, current }));
-    tokio::time::pause();
+    fast_forward();
 
     let tally = drain(&mut table.open(Table::SELECTIVE), false).await;
     assert!((UNIT..=3 * UNIT).contains(&tally.declined), "{tally:?}");

@@ -5,15 +5,16 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use enfilade_core::testing::{eventually, until};
 use enfilade_storage_node::api::ShardClient;
 use enfilade_storage_node::api::read::InventoryRequest;
 use futures::{StreamExt, future, stream};
 use tokio_util::sync::CancellationToken;
 
-use super::{Cluster, content, noise, pieces, profile, until};
+use super::{Cluster, content, noise, pieces, profile};
 use crate::path::types::{ReadError, WriteError};
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn many_bodies_and_reads_at_once_never_pass_the_budgets() {
     let stripe = 6 * 4096;
     let change = |s: &mut crate::path::settings::PathSettings| {
@@ -59,7 +60,7 @@ async fn many_bodies_and_reads_at_once_never_pass_the_budgets() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_body_that_finds_no_budget_in_time_is_refused() {
     let change = |s: &mut crate::path::settings::PathSettings| {
         (s.write_budget, s.read_budget) = (6 * 4096, 6 * 4096);
@@ -84,7 +85,7 @@ async fn a_body_that_finds_no_budget_in_time_is_refused() {
     );
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn paused_reads_give_their_budget_back_and_resume_with_the_right_bytes() {
     let change = |s: &mut crate::path::settings::PathSettings| {
         (s.read_budget, s.read_bytes) = (16 * 6 * 4096, 3 * 4096);
@@ -105,7 +106,7 @@ async fn paused_reads_give_their_budget_back_and_resume_with_the_right_bytes() {
         paused.push((stream, received, start));
     }
     assert_eq!(cluster.read(&object, 0..u64::MAX).await.unwrap(), bytes);
-    until(|| cluster.path.inner.read_budget.used() == 0).await;
+    eventually(async || cluster.path.inner.read_budget.used() == 0).await;
     // The second fetch may have to decode.
     cluster.nodes.at(1).stop();
     for (mut stream, mut received, start) in paused {
@@ -116,7 +117,7 @@ async fn paused_reads_give_their_budget_back_and_resume_with_the_right_bytes() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_read_that_pauses_still_detects_a_wrong_crc() {
     let change = |s: &mut crate::path::settings::PathSettings| s.read_bytes = 2 * 4096;
     let cluster = Cluster::start(profile("4+2"), 6, change).await;
@@ -126,12 +127,12 @@ async fn a_read_that_pauses_still_detects_a_wrong_crc() {
         .path
         .read(cluster.key("key"), content(&written), 0..u64::MAX);
     let stream = read.await.unwrap();
-    until(|| cluster.path.inner.read_budget.used() == 0).await;
+    eventually(async || cluster.path.inner.read_budget.used() == 0).await;
     let last = stream.collect::<Vec<_>>().await.pop().unwrap();
     assert!(matches!(last, Err(ReadError::Mismatch(_))), "{last:?}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn paused_bodies_hold_no_write_budget_and_are_stored_when_they_resume() {
     let change = |s: &mut crate::path::settings::PathSettings| s.write_budget = 8 * 6 * 4096;
     let cluster = Cluster::start(profile("4+2"), 6, change).await;
@@ -157,7 +158,8 @@ async fn paused_bodies_hold_no_write_budget_and_are_stored_when_they_resume() {
         }
     });
     let other = async {
-        until(|| stalled.load(Ordering::SeqCst) == 40 && inner.write_budget.used() == 0).await;
+        eventually(async || stalled.load(Ordering::SeqCst) == 40 && inner.write_budget.used() == 0)
+            .await;
         assert!(inner.slow_budget.used() > 0);
         cluster.write(bytes, 10_000).await.unwrap();
         resume.cancel();
@@ -166,7 +168,7 @@ async fn paused_bodies_hold_no_write_budget_and_are_stored_when_they_resume() {
     assert_eq!(inner.slow_budget.used(), 0);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn what_came_of_a_slow_body_is_appended_unfinished() {
     let change = |s: &mut crate::path::settings::PathSettings| {
         s.run_fill_time = Duration::from_millis(20);
@@ -187,18 +189,16 @@ async fn what_came_of_a_slow_body_is_appended_unfinished() {
     let goes_on = async {
         let at = cluster.nodes.address(&volume, 0);
         let node = cluster.nodes.at(cluster.enclosure(&volume, 0));
-        loop {
+        until("the first stripes are stored", async || {
             let request = InventoryRequest {
                 at,
                 after: None,
                 limit: 10,
             };
             let page = node.inventory(request).await.unwrap();
-            if page.blobs.iter().any(|blob| blob.stripes == [(0, 1)]) {
-                break;
-            }
-            tokio::time::sleep(Duration::from_millis(1)).await;
-        }
+            page.blobs.iter().any(|blob| blob.stripes == [(0, 1)])
+        })
+        .await;
         send.send(Bytes::copy_from_slice(&bytes[20_000..]))
             .await
             .unwrap();
@@ -213,7 +213,7 @@ async fn what_came_of_a_slow_body_is_appended_unfinished() {
     assert_eq!(cluster.path.inner.write_budget.used(), 0);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_client_that_vanishes_leaves_no_lease_and_no_record() {
     let cluster = Cluster::start(profile("4+2"), 6, |_| {}).await;
     let bytes = noise(200_000, 1);
@@ -226,6 +226,6 @@ async fn a_client_that_vanishes_leaves_no_lease_and_no_record() {
             () = late => {}
         }
     }
-    until(|| cluster.path.inner.write_budget.used() == 0).await;
-    assert_eq!(cluster.metadata.writes.load(Ordering::SeqCst), 0);
+    eventually(async || cluster.path.inner.write_budget.used() == 0).await;
+    assert_eq!(cluster.metadata.writes().len(), 0);
 }

@@ -1,10 +1,9 @@
 //! Fragments that members should hold and do not.
 
-use std::time::Duration;
-
 use enfilade_core::api::MetadataClient;
 use enfilade_core::api::record::Place;
 use enfilade_core::api::root::{LedgerRange, LedgerRow};
+use enfilade_core::testing::{check, until};
 
 use super::{Cluster, content, noise, profile};
 use crate::path::types::ReadError;
@@ -13,7 +12,7 @@ async fn ledger(cluster: &Cluster) -> Vec<LedgerRow> {
     cluster.metadata.ledger(100).await.unwrap()
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn fragments_that_are_missing_are_entered_once_their_blob_is_referenced() {
     let cluster = Cluster::start(profile("2+1"), 3, |_| {}).await;
     let bytes = noise(60_000, 2);
@@ -33,20 +32,16 @@ async fn fragments_that_are_missing_are_entered_once_their_blob_is_referenced() 
         what: LedgerRange::stripes(written.blob.id, 2..=3),
     };
     // A read that hedges around the member does not learn of the loss, so reads are repeated.
-    let entered = async {
-        while ledger(&cluster).await != [row.clone()] {
-            let read = cluster.read(&content(&written), 0..u64::MAX).await;
-            assert_eq!(read.unwrap(), bytes);
-            tokio::time::sleep(Duration::from_millis(1)).await;
-        }
-    };
-    tokio::time::timeout(Duration::from_secs(240), entered)
-        .await
-        .unwrap();
+    until("the ledger has the loss", async || {
+        let read = cluster.read(&content(&written), 0..u64::MAX).await;
+        assert_eq!(read.unwrap(), bytes);
+        check(ledger(&cluster).await, |rows| *rows == [row.clone()])
+    })
+    .await;
 }
 
 /// PROTOCOLS 18.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_blob_that_does_not_match_its_record_is_entered_so_that_nodes_compare_it() {
     let cluster = Cluster::start(profile("2+1"), 3, |_| {}).await;
     let bytes = noise(60_000, 2);
@@ -56,14 +51,10 @@ async fn a_blob_that_does_not_match_its_record_is_entered_so_that_nodes_compare_
     written.blob.crc64 ^= 1;
     let read = cluster.read(&content(&written), 0..60_000).await;
     assert!(matches!(read, Err(ReadError::Mismatch(_))), "{read:?}");
-    let entered = async {
-        while ledger(&cluster).await.is_empty() {
-            tokio::time::sleep(Duration::from_millis(1)).await;
-        }
-    };
-    tokio::time::timeout(Duration::from_secs(240), entered)
-        .await
-        .unwrap();
+    until("the ledger has a row", async || {
+        !ledger(&cluster).await.is_empty()
+    })
+    .await;
     let rows = ledger(&cluster).await;
     let Place::Striped { extents, .. } = &written.blob.place else {
         panic!("it is in volumes");

@@ -1,7 +1,6 @@
 //! Tests of the data path over nodes and metadata in memory.
 
 mod classes;
-pub(crate) mod clock;
 mod failures;
 mod filter;
 mod memory;
@@ -13,20 +12,21 @@ mod pipeline;
 mod random;
 mod slow;
 mod speed;
-pub(crate) mod switched;
 
 use std::ops::Range;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use enfilade_core::api::MetadataClient;
 use enfilade_core::api::command::{Conditions, KeyOp, KeyReply, NewObject, WriteRequest};
 use enfilade_core::api::key::ObjectKey;
 use enfilade_core::api::memory::MemoryMetadata;
+use enfilade_core::api::query::BlobAt;
 use enfilade_core::api::record::{Attributes, Blob, Content, Place};
 use enfilade_core::api::root::{Addresses, Birth, RootCommand, RootReply};
+use enfilade_core::call::{Answer, Call};
 use enfilade_core::env::Env;
+use enfilade_core::testing::{FaultyMetadata, pace};
 use enfilade_placement::{
     BucketId, ChainId, ClusterId, DriveId, EnclosureId, Generation, Incarnation, Profile,
     RequestId, Stamp, Volume,
@@ -42,12 +42,11 @@ use super::DataPath;
 use super::types::{Body, ReadContent, ReadError, WriteBody, WriteError, Written};
 use crate::path::settings::{PathSettings, ViewSettings};
 use crate::path::view::View;
-use switched::Switched;
 
 /// Enclosures with one drive each, volumes over them, and a data path.
 pub(crate) struct Cluster {
     pub(crate) nodes: Arc<MemoryNodes>,
-    pub(crate) metadata: Arc<Switched>,
+    pub(crate) metadata: Arc<FaultyMetadata>,
     pub(crate) view: Arc<View>,
     pub(crate) path: DataPath,
     pub(crate) profile: Profile,
@@ -63,6 +62,7 @@ impl Cluster {
         enclosures: u32,
         change: impl FnOnce(&mut PathSettings),
     ) -> Self {
+        pace();
         let env = Env::seeded(7);
         let cluster = ClusterId::new(3);
         let birth = Birth {
@@ -72,7 +72,10 @@ impl Cluster {
             open_volumes: 4,
             replicas: vec![EnclosureId::new(1)],
         };
-        let metadata = Arc::new(Switched::new(MemoryMetadata::born(birth, env.clone())));
+        let metadata = Arc::new(FaultyMetadata::around(
+            MemoryMetadata::born(birth, env.clone()),
+            env.clone(),
+        ));
         let nodes = Arc::new(MemoryNodes::new(
             cluster,
             Incarnation::new(1),
@@ -151,6 +154,33 @@ impl Cluster {
             panic!("no bucket")
         };
         self.bucket = bucket.id;
+    }
+
+    /// Makes the metadata service describe a volume differently.
+    pub(crate) fn report_moved(&self, moved: Volume) {
+        self.metadata.rewrite(move |call, answer| {
+            if let (Call::Volumes(_), Ok(Answer::Volumes(volumes))) = (call, answer) {
+                let same = volumes.iter_mut().filter(|volume| volume.id == moved.id);
+                same.for_each(|volume| volume.clone_from(&moved));
+            }
+        });
+    }
+
+    /// Makes the metadata service return these parts, and their inline bytes, for every object.
+    pub(crate) fn report_parts(&self, rows: Vec<BlobAt>, inline: Vec<Bytes>) {
+        self.metadata.rewrite(move |call, answer| match *call {
+            Call::Blobs { offset, limit, .. } => {
+                let after = rows.iter().filter(|row| row.offset + row.blob.len > offset);
+                // Pages of their own size, as a server may choose them.
+                let page = after.take(limit.min(3) as usize).cloned().collect();
+                *answer = Ok(Answer::Blobs(page));
+            }
+            Call::Inline { blob, .. } => {
+                let part = rows.iter().position(|row| row.blob.id == blob);
+                *answer = Ok(Answer::Inline(part.map(|part| inline[part].clone())));
+            }
+            _ => {}
+        });
     }
 
     pub(crate) async fn root(&self, command: RootCommand) -> RootReply {
@@ -332,16 +362,4 @@ pub(crate) fn noise(len: usize, seed: u64) -> Vec<u8> {
 /// A profile with small units.
 pub(crate) fn profile(text: &str) -> Profile {
     text.parse::<Profile>().unwrap().with_unit(4096).unwrap()
-}
-
-/// Waits until something holds.
-pub(crate) async fn until(what: impl Fn() -> bool) {
-    let patience = async {
-        while !what() {
-            tokio::time::sleep(Duration::from_millis(1)).await;
-        }
-    };
-    tokio::time::timeout(Duration::from_secs(240), patience)
-        .await
-        .expect("it never held");
 }

@@ -4,16 +4,17 @@ use bytes::Bytes;
 use enfilade_core::api::query::BlobAt;
 use enfilade_core::api::record::{ChecksumAlgorithm, Content, Layout, Place};
 use enfilade_core::api::root::RootCommand;
+use enfilade_core::testing::eventually;
 use enfilade_placement::Stamp;
 use enfilade_storage_node::api::ShardClient;
 use enfilade_storage_node::api::read::InventoryRequest;
 use futures::{StreamExt, stream};
 use s3s::crypto::Checksum as _;
 
-use super::{Cluster, content, noise, pieces, profile, until};
+use super::{Cluster, content, noise, pieces, profile};
 use crate::path::types::{BodyError, ReadContent, ReadError, WriteError};
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_body_is_kept_inline_shortened_or_in_stripes_by_its_length() {
     let cluster = Cluster::start("4+2".parse().unwrap(), 6, |_| {}).await;
     for (len, layout) in [
@@ -47,7 +48,7 @@ async fn a_body_is_kept_inline_shortened_or_in_stripes_by_its_length() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn digests_are_those_of_the_body() {
     let cluster = Cluster::start(profile("4+2"), 6, |_| {}).await;
     for len in [0, 100, 20_000, 500_000, 3_000_000] {
@@ -81,7 +82,7 @@ async fn digests_are_those_of_the_body() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn digests_that_nobody_wants_are_not_computed() {
     let cluster = Cluster::start(profile("4+2"), 6, |_| {}).await;
     for len in [0, 100, 20_000, 500_000] {
@@ -95,7 +96,7 @@ async fn digests_that_nobody_wants_are_not_computed() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_body_that_is_not_as_announced_is_refused() {
     let cluster = Cluster::start(profile("2+1"), 3, |_| {}).await;
     let bytes = noise(100_000, 5);
@@ -129,11 +130,11 @@ async fn a_body_that_is_not_as_announced_is_refused() {
             "{error}"
         );
     }
-    until(|| cluster.path.inner.write_budget.used() == 0).await;
+    eventually(async || cluster.path.inner.write_budget.used() == 0).await;
 }
 
 /// PROTOCOLS 8.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn small_bodies_go_to_volumes_while_a_metadata_device_is_nearly_full() {
     let cluster = Cluster::start(profile("4+2"), 6, |_| {}).await;
     for (tight, len, inline) in [
@@ -155,10 +156,11 @@ async fn small_bodies_go_to_volumes_while_a_metadata_device_is_nearly_full() {
 }
 
 /// An object of blobs of all kinds, in the record or in rows.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_object_of_many_blobs_reads_as_one() {
     let cluster = Cluster::start(profile("4+2"), 6, |s| s.inline_limit = 2048).await;
     let (mut blobs, mut rows, mut bytes) = (Vec::new(), Vec::new(), Vec::new());
+    let mut inlines = Vec::new();
     for (number, len) in [60_000usize, 1, 3_000, 0, 2_048, 100_000, 16_384]
         .into_iter()
         .enumerate()
@@ -169,16 +171,11 @@ async fn an_object_of_many_blobs_reads_as_one() {
             offset: bytes.len() as u64,
             blob: written.blob.clone(),
         });
-        cluster
-            .metadata
-            .inline
-            .lock()
-            .unwrap()
-            .insert(written.blob.id, written.inline);
+        inlines.push(written.inline);
         blobs.push(written.blob);
         bytes.extend(part);
     }
-    *cluster.metadata.rows.lock().unwrap() = rows;
+    cluster.report_parts(rows, inlines);
     let blobs_len = u32::try_from(blobs.len()).unwrap();
     for content in [Content::Blobs(blobs), Content::Rows { blobs: blobs_len }] {
         let content = ReadContent {
@@ -200,7 +197,7 @@ async fn an_object_of_many_blobs_reads_as_one() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn bytes_that_do_not_match_the_records_crc_never_come_whole() {
     let cluster = Cluster::start(profile("4+2"), 6, |_| {}).await;
     for len in [1_000, 18_000, 500_000] {
@@ -226,7 +223,7 @@ async fn bytes_that_do_not_match_the_records_crc_never_come_whole() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn nodes_hear_with_the_next_append_what_was_committed() {
     let cluster = Cluster::bare(profile("2+1"), 3, |_| {}).await;
     let volume = cluster.open(0, &[]).await;

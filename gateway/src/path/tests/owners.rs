@@ -47,7 +47,7 @@ impl ShardClient for Listener {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn every_run_names_its_owner_for_it_may_be_the_only_one_that_arrives() {
     let mut cluster = Cluster::start("2+1".parse().unwrap(), 3, |_| {}).await;
     let (env, view) = (cluster.env.clone(), Arc::clone(&cluster.view));

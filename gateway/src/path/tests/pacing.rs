@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use enfilade_core::testing::{eventually, fast_forward};
 use futures::{StreamExt, TryStreamExt, future};
 
-use super::{Cluster, content, noise, profile, until};
+use super::{Cluster, content, noise, profile};
 use crate::path::admission::TURN_MAX;
 use crate::path::settings::PathSettings;
 use crate::path::types::{ReadContent, ReadError, ReadStream};
@@ -34,13 +35,13 @@ async fn open(cluster: &Cluster, object: &ReadContent) -> ReadStream {
     read.await.unwrap()
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn pieces_shrink_in_proportion_to_the_share() {
     // Readers divide 21/32 of the budget, which is 168 stripes.
     let (cluster, object, bytes) = stored(256 * STRIPE, 24 * STRIPE).await;
     let requests = &cluster.path.metrics().member_read;
     // A paused clock does not advance while a task is ready, so no read counts as stalled.
-    tokio::time::pause();
+    fast_forward();
     for (readers, stripes) in [
         (1, 8),
         (21, 8),
@@ -59,11 +60,11 @@ async fn pieces_shrink_in_proportion_to_the_share() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn read_ahead_grows_as_the_client_reads_and_leases_no_parity() {
     let (cluster, object, _) = stored(64 << 20, 10 * PIECE).await;
     let budget = &cluster.path.inner.read_budget;
-    tokio::time::pause();
+    fast_forward();
     let mut stream = open(&cluster, &object).await;
     assert_eq!(budget.used(), 2 * PIECE);
     // Two pieces, and half of the third.
@@ -75,16 +76,16 @@ async fn read_ahead_grows_as_the_client_reads_and_leases_no_parity() {
     assert_eq!(budget.peak(), 5 * PIECE);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_stalled_read_gives_up_its_share() {
     let (cluster, object, _) = stored(64 << 20, 4 * PIECE).await;
     let budget = &cluster.path.inner.read_budget;
     let _stream = open(&cluster, &object).await;
-    until(|| budget.used() == 0).await;
+    eventually(async || budget.used() == 0).await;
     assert_eq!(budget.share().sharers(), 1);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn reads_that_hold_the_whole_budget_can_all_decode() {
     // Seven stripes for data, and one for parity.
     let (cluster, object, bytes) = stored(8 * STRIPE, PIECE).await;
@@ -99,10 +100,10 @@ async fn reads_that_hold_the_whole_budget_can_all_decode() {
         assert!(read.unwrap() == bytes);
     }
     assert!(inner.parity_budget.peak() > 0);
-    until(|| inner.read_budget.used() + inner.parity_budget.used() == 0).await;
+    eventually(async || inner.read_budget.used() + inner.parity_budget.used() == 0).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_read_of_one_piece_is_complete_when_it_opens() {
     for len in [1_000, 20_000, PIECE] {
         let (cluster, object, bytes) = stored(64 << 20, len).await;
@@ -119,7 +120,7 @@ async fn a_read_of_one_piece_is_complete_when_it_opens() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_read_that_pauses_in_its_last_piece_checks_the_crc_again_and_succeeds() {
     let (cluster, object, bytes) = stored(64 << 20, PIECE).await;
     let inner = &cluster.path.inner;
@@ -127,15 +128,15 @@ async fn a_read_that_pauses_in_its_last_piece_checks_the_crc_again_and_succeeds(
     let _all = inner.sending.reserve(32 << 20).unwrap();
     let mut stream = open(&cluster, &object).await;
     assert_eq!(stream.size_hint().1, None);
-    until(|| inner.read_budget.used() == 0).await;
+    eventually(async || inner.read_budget.used() == 0).await;
     let chunks: Result<Vec<Bytes>, ReadError> = stream.by_ref().try_collect().await;
     assert!(chunks.unwrap().concat() == bytes);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_chunks_of_a_piece_share_one_reservation() {
     let (cluster, object, _) = stored(64 << 20, 3 * PIECE).await;
-    tokio::time::pause();
+    fast_forward();
     let stream = open(&cluster, &object).await;
     let mut chunks: Vec<Bytes> = stream.try_collect().await.unwrap();
     let sending = &cluster.path.inner.sending;
@@ -144,7 +145,7 @@ async fn the_chunks_of_a_piece_share_one_reservation() {
     assert_eq!(sending.reserved(), PIECE);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn requests_halve_as_the_share_shrinks() {
     let change = |s: &mut PathSettings| {
         let never = Duration::from_secs(3600);
@@ -153,7 +154,7 @@ async fn requests_halve_as_the_share_shrinks() {
     let cluster = Cluster::start("2+1".parse().unwrap(), 3, change).await;
     let object = content(&cluster.write(&noise(4 << 20, 1), 1 << 20).await.unwrap());
     let requests = &cluster.path.metrics().member_read;
-    tokio::time::pause();
+    fast_forward();
     for (readers, expected) in [(1, 2), (5, 2), (6, 4), (10, 4), (11, 8), (20, 8)] {
         let share = |_| cluster.path.inner.read_budget.share();
         let _others: Vec<_> = (1..readers).map(share).collect();
@@ -174,12 +175,12 @@ async fn stored_large(profile: &str, enclosures: u32, len: usize) -> (Cluster, R
     (cluster, object)
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_piece_of_a_wide_profile_is_capped_and_shrinks_to_the_free_budget() {
     const WIDE_STRIPE: u64 = 20 * (64 << 10);
     let (cluster, object) = stored_large("20+4", 24, 14 * WIDE_STRIPE as usize).await;
     let budget = &cluster.path.inner.read_budget;
-    tokio::time::pause();
+    fast_forward();
     // Six stripes fit into 8 MiB, and a read starts with two pieces.
     let stream = open(&cluster, &object).await;
     assert_eq!(budget.used(), 12 * WIDE_STRIPE);
@@ -189,16 +190,16 @@ async fn a_piece_of_a_wide_profile_is_capped_and_shrinks_to_the_free_budget() {
     assert!(read == noise(14 * WIDE_STRIPE as usize, 1));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_long_read_of_one_piece_is_not_handed_over_as_a_whole() {
     let (cluster, object) = stored_large("4+2", 6, 3 << 20).await;
     assert_eq!(open(&cluster, &object).await.size_hint().1, None);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn only_large_pieces_wait_for_a_turn() {
     let (cluster, object) = stored_large("4+2", 6, 3 << 20).await;
-    tokio::time::pause();
+    fast_forward();
     let all = cluster.path.inner.read_turns.admit(1, 1).await;
     let mut large = std::pin::pin!(cluster.read(&object, 0..u64::MAX));
     let early = tokio::time::timeout(2 * TURN_MAX, &mut large).await;

@@ -7,6 +7,8 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 use enfilade_core::api::record::Place;
+use enfilade_core::env::Env;
+use enfilade_core::testing::{eventually, fast_forward};
 use enfilade_placement::EnclosureId;
 use enfilade_storage_node::api::append::{AppendAck, AppendRequest};
 use enfilade_storage_node::api::error::ShardError;
@@ -18,8 +20,7 @@ use futures::{FutureExt, StreamExt, future, stream};
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
-use super::clock::pausable_env;
-use super::{Cluster, content, noise, pieces, profile, until};
+use super::{Cluster, content, noise, pieces, profile};
 use crate::path::DataPath;
 use crate::path::admission::TURN_MAX;
 use crate::path::settings::PathSettings;
@@ -87,19 +88,19 @@ async fn gated(write_budget: u64) -> (Cluster, Arc<Gate>) {
     let gate = Arc::new(Gate::default());
     let nodes: Arc<dyn Nodes> = cluster.nodes.clone();
     let nodes = Arc::new(Gated(nodes, Arc::clone(&gate)));
-    let (env, view) = (pausable_env(8), Arc::clone(&cluster.view));
+    let (env, view) = (Env::seeded(8), Arc::clone(&cluster.view));
     cluster.path = DataPath::new(settings, env, cluster.metadata.clone(), nodes, view);
     (cluster, gate)
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_lone_body_fills_its_pipeline_and_moves_all_of_it_when_the_first_run_fails() {
     let (cluster, gate) = gated(1000 * STRIPE).await;
     let depth = PathSettings::default().runs_in_flight;
     assert!(depth > 2);
     let bytes = noise((depth + 2) * 8 * DATA, 1);
     let release = async {
-        until(|| gate.appends.lock().len() == depth).await;
+        eventually(async || gate.appends.lock().len() == depth).await;
         let held = cluster.path.inner.write_budget.used();
         assert_eq!(held, depth as u64 * 8 * STRIPE);
         gate.fail.store(true, Ordering::SeqCst);
@@ -116,7 +117,7 @@ async fn a_lone_body_fills_its_pipeline_and_moves_all_of_it_when_the_first_run_f
     assert!(read.unwrap() == bytes);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn acknowledged_runs_release_their_memory_while_the_body_waits_for_its_client() {
     let (cluster, gate) = gated(1000 * STRIPE).await;
     gate.open.cancel();
@@ -132,7 +133,7 @@ async fn acknowledged_runs_release_their_memory_while_the_body_waits_for_its_cli
     body.len = Some(bytes.len() as u64);
     let budget = &cluster.path.inner.write_budget;
     let watch = async {
-        until(|| gate.appends.lock().len() == 2 && budget.used() == 8 * STRIPE).await;
+        eventually(async || gate.appends.lock().len() == 2 && budget.used() == 8 * STRIPE).await;
         resume.cancel();
     };
     let (written, ()) = tokio::join!(cluster.path.write(body), watch);
@@ -141,7 +142,7 @@ async fn acknowledged_runs_release_their_memory_while_the_body_waits_for_its_cli
     assert!(read.unwrap() == bytes);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_body_that_announces_a_pause_releases_its_lease_at_once() {
     let change =
         |s: &mut crate::path::settings::PathSettings| s.run_fill_time = Duration::from_secs(3600);
@@ -154,7 +155,7 @@ async fn a_body_that_announces_a_pause_releases_its_lease_at_once() {
     body.len = Some(bytes.len() as u64);
     let inner = &cluster.path.inner;
     let watch = async {
-        until(|| inner.slow_budget.used() > 0 && inner.write_budget.used() == 0).await;
+        eventually(async || inner.slow_budget.used() > 0 && inner.write_budget.used() == 0).await;
         resume.cancel();
     };
     let (written, ()) = tokio::join!(cluster.path.write(body), watch);
@@ -162,7 +163,7 @@ async fn a_body_that_announces_a_pause_releases_its_lease_at_once() {
     assert!(read.unwrap() == bytes);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn runs_shrink_to_the_share_of_a_body_instead_of_one_stripe() {
     // Sixteen bodies divide 96 stripes; fifteen of them hold no memory.
     let (cluster, gate) = gated(128 * STRIPE).await;
@@ -174,14 +175,14 @@ async fn runs_shrink_to_the_share_of_a_body_instead_of_one_stripe() {
     assert_eq!(*gate.appends.lock(), [(0, 6), (6, 6), (12, 6), (18, 6)]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_run_that_does_not_fit_is_halved() {
     let (cluster, gate) = gated(128 * STRIPE).await;
     let budget = &cluster.path.inner.write_budget;
     let taken = budget.lease_now(91 * STRIPE).unwrap();
     let bytes = noise(24 * DATA, 1);
     let release = async {
-        until(|| !gate.appends.lock().is_empty()).await;
+        eventually(async || !gate.appends.lock().is_empty()).await;
         drop(taken);
         gate.open.cancel();
     };
@@ -190,7 +191,7 @@ async fn a_run_that_does_not_fit_is_halved() {
     assert_eq!(gate.appends.lock()[0], (0, 4));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_run_waits_for_its_turn_and_keeps_its_length() {
     let (cluster, gate) = gated(1000 * STRIPE).await;
     gate.open.cancel();
@@ -204,12 +205,12 @@ async fn a_run_waits_for_its_turn_and_keeps_its_length() {
     assert_eq!(*gate.appends.lock(), [(0, 8)]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_client_that_stalls_within_a_run_or_before_its_end_gives_up_its_turn() {
     let (cluster, _gate) = gated(1000 * STRIPE).await;
     let turns = &cluster.path.inner.write_turns;
     // The turn must not expire before the test has seen it taken.
-    tokio::time::pause();
+    fast_forward();
     for stripes in [2, 7, 8] {
         let sent = pieces(&noise(stripes * DATA, 1), 50_000).chain(stream::pending());
         let mut body = cluster.body("key", sent.boxed());
@@ -228,14 +229,14 @@ async fn a_client_that_stalls_within_a_run_or_before_its_end_gives_up_its_turn()
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_run_gives_up_its_turn_while_one_member_hangs() {
     let (cluster, gate) = gated(1000 * STRIPE).await;
     let bytes = noise(8 * DATA, 1);
     let release = async {
-        until(|| !gate.appends.lock().is_empty()).await;
+        eventually(async || !gate.appends.lock().is_empty()).await;
         let turns = &cluster.path.inner.write_turns;
-        until(|| turns.admit(1, 1).now_or_never().is_some()).await;
+        eventually(async || turns.admit(1, 1).now_or_never().is_some()).await;
         gate.open.cancel();
     };
     let (written, ()) = tokio::join!(cluster.write(&bytes, 50_000), release);

@@ -1,8 +1,7 @@
 //! Random bodies, ranges and failures against the plain bytes.
 
-use std::time::Duration;
-
 use enfilade_core::api::record::Layout;
+use enfilade_core::testing::{check, until};
 use enfilade_placement::Profile;
 use proptest::prelude::{
     Just, ProptestConfig, Strategy, any, prop_assert, prop_assert_eq, prop_oneof, proptest,
@@ -38,9 +37,9 @@ fn config() -> ProptestConfig {
 }
 
 fn run<T>(test: impl Future<Output = T>) -> T {
-    let mut runtime = tokio::runtime::Builder::new_multi_thread();
+    let mut runtime = tokio::runtime::Builder::new_current_thread();
     runtime
-        .worker_threads(2)
+        .start_paused(true)
         .enable_all()
         .build()
         .unwrap()
@@ -106,13 +105,7 @@ proptest! {
             prop_assert_eq!(read, bytes);
             // An append that was given up holds its bytes until its node is done with it.
             let budget = &cluster.path.inner.write_budget;
-            let free = async {
-                while budget.used() > 0 {
-                    tokio::time::sleep(Duration::from_millis(1)).await;
-                }
-            };
-            let freed = tokio::time::timeout(Duration::from_secs(30), free).await;
-            prop_assert!(freed.is_ok(), "{} bytes stay leased", budget.used());
+            until("no bytes stay leased", async || check(budget.used(), |used| *used == 0)).await;
             Ok(())
         })?;
     }

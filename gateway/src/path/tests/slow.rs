@@ -4,6 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use enfilade_core::env::Env;
+use enfilade_core::testing::{eventually, fast_forward};
 use enfilade_crypto::DataKey;
 use enfilade_crypto::frame::Sealer;
 use enfilade_placement::UploadId;
@@ -11,8 +13,7 @@ use futures::{StreamExt, future, stream};
 use s3s::crypto::{Checksum as _, Md5};
 use tokio_util::sync::CancellationToken;
 
-use super::clock::pausable_env;
-use super::{Cluster, content, noise, pieces, profile, until};
+use super::{Cluster, content, noise, pieces, profile, };
 use crate::path::DataPath;
 use crate::path::budget::Budget;
 use crate::path::compression::tests::text;
@@ -50,12 +51,12 @@ async fn paused() -> Cluster {
     let mut cluster = Cluster::start(profile("16+4"), 20, |_| {}).await;
     cluster.path = DataPath::new(
         PathSettings::default(),
-        pausable_env(1),
+        Env::seeded(1),
         cluster.metadata.clone(),
         cluster.nodes.clone(),
         Arc::clone(&cluster.view),
     );
-    tokio::time::pause();
+    fast_forward();
     cluster
 }
 
@@ -96,11 +97,11 @@ async fn assert_released(cluster: &Cluster) {
         &inner.slow_budget,
         &inner.framing_budget,
     ];
-    until(|| budgets.iter().all(|budget| budget.used() == 0)).await;
+    eventually(async || budgets.iter().all(|budget| budget.used() == 0)).await;
 }
 
 /// PROTOCOLS 16.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn slow_uploads_that_exceed_their_budget_all_succeed() {
     let cluster = &cramped().await;
     let upload = |index: usize| async move {
@@ -116,7 +117,7 @@ async fn slow_uploads_that_exceed_their_budget_all_succeed() {
 }
 
 /// PROTOCOLS 16.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn slow_compressed_and_encrypted_parts_that_exceed_their_budgets_all_succeed() {
     let (cluster, key) = (&cramped().await, &DataKey::generate());
     let upload = |index: usize| async move {
@@ -141,7 +142,7 @@ async fn slow_compressed_and_encrypted_parts_that_exceed_their_budgets_all_succe
 }
 
 /// PROTOCOLS 16.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn long_slow_compressed_and_encrypted_uploads_all_proceed_and_admit_a_fast_one() {
     let (cluster, key) = (&paused().await, &DataKey::generate());
     let bytes = &Bytes::from(vec![7; 140_000]);
@@ -162,7 +163,7 @@ async fn long_slow_compressed_and_encrypted_uploads_all_proceed_and_admit_a_fast
 }
 
 /// PROTOCOLS 16.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn uploads_keep_their_place_behind_compressed_ones_that_fill_a_stripe_in_minutes() {
     let mut cluster = paused().await;
     Arc::get_mut(&mut cluster.path.inner).unwrap().slow_budget = Budget::private(4 * STRIPE);
@@ -175,7 +176,7 @@ async fn uploads_keep_their_place_behind_compressed_ones_that_fill_a_stripe_in_m
 }
 
 /// PROTOCOLS 16.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_body_that_withholds_its_end_holds_no_write_budget() {
     let (cluster, resume) = (cramped().await, CancellationToken::new());
     let bytes = noise(100_000, 1);
@@ -184,7 +185,7 @@ async fn a_body_that_withholds_its_end_holds_no_write_budget() {
     body.len = Some(bytes.len() as u64);
     let inner = &cluster.path.inner;
     let watch = async {
-        until(|| inner.slow_budget.used() > 0 && inner.write_budget.used() == 0).await;
+        eventually(async || inner.slow_budget.used() > 0 && inner.write_budget.used() == 0).await;
         resume.cancel();
     };
     let (written, ()) = tokio::join!(cluster.path.write(body), watch);

@@ -6,6 +6,7 @@ use std::time::Duration;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use enfilade_core::testing::pace;
 use enfilade_crypto::tls::http::HttpsClient;
 use http::{Request, Response};
 use http_body_util::{BodyExt as _, Full};
@@ -83,6 +84,7 @@ fn settings(listener: &TcpListener) -> VaultSettings {
 }
 
 async fn start_vault() -> VaultSettings {
+    pace();
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let settings = settings(&listener);
     tokio::spawn(async move {
@@ -94,7 +96,7 @@ async fn start_vault() -> VaultSettings {
     settings
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_keyring_serves_the_default_key_and_binds_the_context() {
     let kms = Kms::embedded(Keyring::ephemeral());
     wrap(&kms, KeySource::Cluster).await.unwrap();
@@ -120,7 +122,7 @@ async fn the_keyring_serves_the_default_key_and_binds_the_context() {
     assert_unavailable(wrap(&empty, KeySource::Cluster).await, "no active key");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn vault_serves_named_keys_and_its_failures_are_retryable() {
     let keyring = Keyring::ephemeral();
     let kms = Kms::vault(keyring.clone(), start_vault().await);
@@ -142,7 +144,7 @@ async fn vault_serves_named_keys_and_its_failures_are_retryable() {
     assert!(!format!("{kms:?}").contains("expired"));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_default_transit_key_replaces_the_keyring() {
     let settings = VaultSettings {
         default_key: Some("photos".into()),
@@ -153,8 +155,9 @@ async fn a_default_transit_key_replaces_the_keyring() {
     wrap(&kms, named(DEFAULT_KEY)).await.unwrap();
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_silent_server_times_out() {
+    pace();
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let settings = VaultSettings {
         timeout: Duration::from_millis(20),

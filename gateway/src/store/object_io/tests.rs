@@ -7,13 +7,14 @@ use enfilade_core::api::extension::{Encryption, ExtendedContent, KeySource};
 use enfilade_core::api::record::{
     Attributes, Blob, ChecksumAlgorithm, Content, ObjectRecord, VersionKind,
 };
+use enfilade_core::testing::eventually;
 use enfilade_crypto::frame::{FrameError, PLAIN_LEN, STORED_LEN, plain_len, stored_len};
 use enfilade_placement::{Stamp, UploadId};
 use futures::{StreamExt, TryStreamExt, future, stream};
 use s3s::crypto::{self, Checksum as _};
 
 use super::*;
-use crate::path::tests::{Cluster, noise, pieces, profile, until};
+use crate::path::tests::{Cluster, noise, pieces, profile};
 use crate::path::types::{Body, BodyDigests, BodyError};
 
 const FRAME: usize = PLAIN_LEN as usize;
@@ -99,7 +100,7 @@ fn object(blobs: &[Blob]) -> FetchedObject {
     FetchedObject { record, inline }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn bodies_of_known_and_unknown_length_round_trip_with_plaintext_digests() {
     let fixture = Fixture::new().await;
     for len in [
@@ -133,10 +134,10 @@ async fn bodies_of_known_and_unknown_length_round_trip_with_plaintext_digests() 
             assert!(fixture.read(&[stored.blob], 0..u64::MAX).await.unwrap() == bytes);
         }
     }
-    until(|| fixture.leased() == 0).await;
+    eventually(async || fixture.leased() == 0).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn every_range_around_frame_and_part_boundaries_reads_only_its_frames() {
     let fixture = Fixture::new().await;
     let parts = [
@@ -175,7 +176,7 @@ async fn every_range_around_frame_and_part_boundaries_reads_only_its_frames() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn truncated_reordered_and_altered_frames_fail_the_read() {
     let fixture = Fixture::new().await;
     let (bytes, frame) = (noise(7 * FRAME, 1), STORED_LEN as usize);
@@ -205,7 +206,7 @@ async fn truncated_reordered_and_altered_frames_fail_the_read() {
     assert!(matches!(swapped, Err(ReadError::Undecryptable(_))));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_body_that_fails_or_ends_early_is_not_stored() {
     let fixture = Fixture::new().await;
     let broken = || stream::iter([Err(BodyError::Mismatch("signature".to_owned()))]);
@@ -226,10 +227,10 @@ async fn a_body_that_fails_or_ends_early_is_not_stored() {
             "{len}"
         );
     }
-    until(|| fixture.leased() == 0).await;
+    eventually(async || fixture.leased() == 0).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_stalled_upload_holds_little_memory_and_resumes() {
     let fixture = Fixture::new().await;
     let bytes = noise(6 * FRAME, 1);
@@ -240,7 +241,7 @@ async fn a_stalled_upload_holds_little_memory_and_resumes() {
     let stall = async {
         let one_frame = i64::try_from(STORED_LEN).unwrap();
         // The gauge also counts the incomplete stripe, which is smaller than a frame here.
-        until(|| (one_frame..2 * one_frame).contains(&fixture.leased())).await;
+        eventually(async || (one_frame..2 * one_frame).contains(&fixture.leased())).await;
         resume.send(()).unwrap();
     };
     let (stored, ()) = future::join(fixture.write(body, None), stall).await;

@@ -8,7 +8,7 @@ use enfilade_core::api::document::DocumentEdit;
 use enfilade_core::api::memory::MemoryMetadata;
 use enfilade_core::api::qos::QosPolicy;
 use enfilade_core::api::root::{Birth, RootCommand};
-use enfilade_core::env::Clock;
+use enfilade_core::testing::{FaultyMetadata, TestClock};
 use enfilade_placement::{ClusterId, EnclosureId, RequestId};
 use futures::{FutureExt, StreamExt, future, stream};
 use tokio::task::JoinSet;
@@ -17,33 +17,15 @@ use tokio::time::{Instant, sleep};
 use super::pass::WAIT_MAX;
 use super::*;
 use crate::path::settings::ViewSettings;
-use crate::path::tests::switched::Switched;
 use crate::store::subject::{QOS, Subject};
 
 const MIB: u64 = 1 << 20;
 const CHUNK: u64 = 64 << 10;
 const SECOND: Duration = Duration::from_secs(1);
 
-struct PausedClock(Instant);
-
-#[async_trait::async_trait]
-impl Clock for PausedClock {
-    fn now(&self) -> Duration {
-        self.0.elapsed()
-    }
-
-    fn wall_ms(&self) -> u64 {
-        self.now().as_millis() as u64
-    }
-
-    async fn sleep(&self, time: Duration) {
-        sleep(time).await;
-    }
-}
-
 struct Fixture {
     env: Env,
-    metadata: Arc<Switched>,
+    metadata: Arc<FaultyMetadata>,
     gateways: [Arc<Qos>; 2],
     clients: JoinSet<()>,
     /// The cluster's only resource, which serves one chunk per millisecond in order of arrival.
@@ -52,10 +34,7 @@ struct Fixture {
 
 impl Fixture {
     fn new(connections: usize) -> Self {
-        let env = Env {
-            clock: Arc::new(PausedClock(Instant::now())),
-            ..Env::seeded(1)
-        };
+        let env = TestClock::at(0).env(1);
         let birth = Birth {
             cluster: ClusterId::new(3),
             profile: "2+1".parse().unwrap(),
@@ -63,7 +42,10 @@ impl Fixture {
             open_volumes: 1,
             replicas: vec![EnclosureId::new(1)],
         };
-        let switched = Arc::new(Switched::new(MemoryMetadata::born(birth, env.clone())));
+        let switched = Arc::new(FaultyMetadata::around(
+            MemoryMetadata::born(birth, env.clone()),
+            env.clone(),
+        ));
         let metadata: Arc<dyn MetadataClient> = switched.clone();
         let gateways = [(); 2].map(|()| {
             let view = View::start(ViewSettings::default(), env.clone(), Arc::clone(&metadata));
@@ -313,7 +295,7 @@ async fn a_gateway_that_loses_contact_keeps_to_its_part_of_a_limit() {
     fixture.load("a", [4, 0], 16);
     sleep(5 * SECOND).await;
     assert!(rate() > 3.5);
-    fixture.metadata.silent.store(true, Ordering::SeqCst);
+    fixture.metadata.set_silent(true);
     sleep(3 * SECOND).await;
     assert_eq!(rate(), 2.0);
 }

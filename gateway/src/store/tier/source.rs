@@ -177,7 +177,7 @@ mod tests {
         }
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_wrong_body_is_never_returned_to_its_end() {
         let original: Vec<u8> = (0..1_000_000u32).map(|at| (at % 251) as u8).collect();
         assert!(matches!(

@@ -159,7 +159,7 @@ fn every_altered_or_truncated_manifest_is_refused() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn ranges_across_blocks_and_chunks_read_back() {
     let len = CHUNK_LEN + 2 * BLOCK_LEN + 17;
     let data = noise(len as usize, 1);
@@ -184,7 +184,7 @@ async fn ranges_across_blocks_and_chunks_read_back() {
     assert_eq!(found, Ok(trailer()));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn altered_swapped_truncated_and_missing_blocks_are_damage() {
     let block = BLOCK_LEN as usize + 8;
     let data = noise(3 * BLOCK_LEN as usize, 2);

@@ -9,6 +9,7 @@ use enfilade_core::api::MetadataClient;
 use enfilade_core::api::class::Compression;
 use enfilade_core::api::key::ObjectKey;
 use enfilade_core::api::record::ObjectRecord;
+use enfilade_core::testing::until;
 use enfilade_gateway::jobs::{JobSpec, JobState, MoveAction};
 use enfilade_placement::Stamp;
 use enfilade_placement::seed::SplitMix64;
@@ -18,7 +19,6 @@ use super::fixture::{CLASS, class, kinds, lifecycle, transition};
 use crate::encryption::fixture::{FRAME, Mode, PART, Upload, noise};
 use crate::support::classes::kinds_of;
 use crate::support::client::{Answer, Call, Payload, call};
-use crate::support::until;
 use crate::tiering::fixture::{COLD, Fixture, Options};
 
 const MODES: [Mode; 3] = [Mode::Plain, Mode::S3, Mode::Customer(b'k')];

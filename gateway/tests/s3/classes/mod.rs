@@ -13,7 +13,7 @@ use crate::support::client::call;
 use crate::support::cluster::Cluster;
 use crate::tiering::fixture::{COLD, Fixture};
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_header_overrides_the_class_of_the_bucket_and_standard_does_not() {
     let fixture = Fixture::with_classes().await;
     fixture.put_in("a", "").await;
@@ -37,7 +37,7 @@ async fn the_header_overrides_the_class_of_the_bucket_and_standard_does_not() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_name_that_takes_no_writes_is_refused_with_its_cause() {
     let fixture = Fixture::with_classes().await;
     fixture.put_in("source", "SLOW").await;
@@ -62,7 +62,7 @@ async fn a_name_that_takes_no_writes_is_refused_with_its_cause() {
     assert!(fixture.client.get("/data/source").await.body == vec![7; LEN]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn level_1_accepts_only_standard() {
     let cluster = Cluster::at_level_1().await;
     let client = cluster.bucket("data").await;
@@ -73,7 +73,7 @@ async fn level_1_accepts_only_standard() {
     assert!(text.contains("upgrade finish"), "{text}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn all_parts_follow_the_class_with_which_their_upload_began() {
     let fixture = Fixture::with_classes().await;
     let client = &fixture.client;
@@ -103,7 +103,7 @@ async fn all_parts_follow_the_class_with_which_their_upload_began() {
     fixture.assert_in("default", "SLOW", false).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_copy_onto_itself_moves_the_data_only_to_a_class_that_it_names() {
     let fixture = Fixture::with_classes().await;
     let copy = async |key: &str, name: &str, value: &str| {
@@ -133,7 +133,7 @@ async fn a_copy_onto_itself_moves_the_data_only_to_a_class_that_it_names() {
     assert!(fixture.client.get("/data/key").await.body == vec![7; LEN]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_policy_can_reserve_a_class() {
     let fixture = Fixture::with_classes().await;
     let policy = r#"{"Version":"2012-10-17","Statement":[
@@ -152,7 +152,7 @@ async fn a_policy_can_reserve_a_class() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_recall_returns_to_a_chosen_class_and_otherwise_to_that_of_the_bucket() {
     let fixture = Fixture::with_classes().await;
     // Compressed, the data would be small enough to stay inline.

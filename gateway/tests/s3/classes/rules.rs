@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use enfilade_core::testing::until;
 use enfilade_gateway::class::rule_naming;
 use enfilade_gateway::jobs::MoveAction::Migrate;
 use enfilade_gateway::jobs::{self, JobReport, JobSpec};
@@ -9,7 +10,6 @@ use enfilade_gateway::tiering::rules::{Policy, Rule};
 
 use super::fixture::{LEN, class, lifecycle, transition};
 use crate::support::cluster::Cluster;
-use crate::support::until;
 use crate::tiering::fixture::{COLD, Fixture, Options};
 
 const DAY_SECONDS: u64 = 24 * 3600;
@@ -55,7 +55,7 @@ fn at_once(class: &str) -> Rule {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn lifecycle_rules_move_current_and_noncurrent_versions_and_recall_nothing() {
     let fixture = Fixture::with_classes().await;
     let client = &fixture.client;
@@ -94,7 +94,7 @@ async fn lifecycle_rules_move_current_and_noncurrent_versions_and_recall_nothing
     );
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn idle_objects_move_down_and_a_read_brings_them_back_to_stay() {
     let fixture = Fixture::with_classes().await;
     fixture.set_bucket_class("FAST").await;
@@ -121,7 +121,7 @@ async fn idle_objects_move_down_and_a_read_brings_them_back_to_stay() {
     assert!(rule_naming(&fixture.cluster.gateway.view().documents(), "SLOW").is_some());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_tiering_rule_or_a_pin_overrides_a_lifecycle_transition_to_a_class() {
     let fixture = Fixture::with_classes().await;
     for key in ["other", "ruled/key", "ruled/pinned"] {
@@ -145,7 +145,7 @@ async fn a_tiering_rule_or_a_pin_overrides_a_lifecycle_transition_to_a_class() {
     assert_eq!(fixture.enforce(true).await.objects, 0);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_rule_for_a_class_needs_no_tier() {
     let fixture = Fixture::without_tiers(Cluster::start().await).await;
     fixture.cluster.open_class(&class("SLOW")).await;

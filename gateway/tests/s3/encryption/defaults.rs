@@ -22,7 +22,7 @@ fn by_default(algorithm: &str, more: &str) -> String {
     format!("<{name}><SSEAlgorithm>{algorithm}</SSEAlgorithm>{more}</{name}>")
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_default_applies_to_every_write_that_names_no_mode() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("bucket").await;
@@ -55,7 +55,7 @@ async fn the_default_applies_to_every_write_that_names_no_mode() {
     assert_eq!(Mode::Kms.get(&client, "/bucket/old").await.body, body);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_upload_keeps_the_mode_with_which_it_was_created() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("bucket").await;
@@ -67,7 +67,7 @@ async fn an_upload_keeps_the_mode_with_which_it_was_created() {
     assert_eq!(Mode::Plain.get(&client, PATH).await.text(), "part");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_malformed_configuration_names_its_field_and_changes_nothing() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("bucket").await;
@@ -97,7 +97,7 @@ async fn a_malformed_configuration_names_its_field_and_changes_nothing() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_bucket_can_block_customer_keys() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("bucket").await;

@@ -27,7 +27,7 @@ async fn check_ranges(client: &Client, mode: Mode, body: &[u8], boundaries: &[us
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn objects_of_every_mode_and_size_round_trip() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("bucket").await;
@@ -64,7 +64,7 @@ async fn objects_of_every_mode_and_size_round_trip() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_body_without_a_declared_length_is_stored_only_if_its_hash_matches() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("bucket").await;
@@ -81,7 +81,7 @@ async fn a_body_without_a_declared_length_is_stored_only_if_its_hash_matches() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn client_checksums_cover_the_plaintext() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("bucket").await;
@@ -113,7 +113,7 @@ async fn client_checksums_cover_the_plaintext() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn multipart_objects_of_every_mode_are_read_by_range_and_part() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("bucket").await;
@@ -144,7 +144,7 @@ async fn multipart_objects_of_every_mode_are_read_by_range_and_part() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_minimum_part_size_counts_plaintext() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("bucket").await;
@@ -155,7 +155,7 @@ async fn the_minimum_part_size_counts_plaintext() {
     completed.refused(400, "EntityTooSmall");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn copies_and_part_copies_convert_between_any_two_modes() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("bucket").await;
@@ -184,7 +184,7 @@ async fn copies_and_part_copies_convert_between_any_two_modes() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn every_access_to_a_customer_encrypted_object_needs_its_key() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("bucket").await;
@@ -217,7 +217,7 @@ async fn every_access_to_a_customer_encrypted_object_needs_its_key() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_write_that_cannot_be_encrypted_as_asked_stores_nothing() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("bucket").await;
@@ -236,7 +236,7 @@ async fn a_write_that_cannot_be_encrypted_as_asked_stores_nothing() {
     assert_eq!(fixture::written_bytes(&cluster), 0);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn encryption_at_level_1_names_the_upgrade() {
     let cluster = Cluster::at_level_1().await;
     let client = cluster.bucket("bucket").await;

@@ -45,12 +45,12 @@ async fn fragments(cluster: &Cluster) -> Vec<u8> {
 
 /// Every command, as the Raft log would store it.
 fn commands(cluster: &Cluster) -> Vec<u8> {
-    let requests = cluster.metadata.requests.lock().unwrap();
+    let requests = cluster.metadata.writes();
     let encoded = requests.iter().map(encoding::encode);
     encoded.flatten().collect()
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn drives_and_metadata_hold_plaintext_only_without_encryption() {
     for mode in MODES {
         let cluster = Cluster::start().await;

@@ -67,7 +67,7 @@ pub(super) async fn replicate_to_third(site: &Site, options: &str) {
 
 pub(super) const TO_THIRD: Queue = Queue::Replication(RemoteId(2));
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_backlog_replaces_and_hides_no_write_after_a_failover() {
     for mode in MODES {
         let (here, there) = sites(mode).await;
@@ -93,7 +93,7 @@ async fn a_backlog_replaces_and_hides_no_write_after_a_failover() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn tags_and_rechecks_spare_later_writes_and_a_recheck_brings_them_back() {
     for mode in MODES {
         let (here, there) = sites(mode).await;
@@ -129,7 +129,7 @@ async fn tags_and_rechecks_spare_later_writes_and_a_recheck_brings_them_back() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_returning_version_with_a_higher_stamp_spares_a_later_write() {
     let (here, there) = sites([false; 2]).await;
     here.put("k", "new").await;
@@ -143,7 +143,7 @@ async fn a_returning_version_with_a_higher_stamp_spares_a_later_write() {
     assert_eq!(there.drain().await.skipped, 1);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_copied_cluster_replicates_only_under_its_own_rules() {
     let (here, there) = sites([false; 2]).await;
     here.replicate(DELETES).await;
@@ -165,7 +165,7 @@ async fn a_copied_cluster_replicates_only_under_its_own_rules() {
     assert_eq!(there.read("deleted").await.unwrap(), "original");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_lagging_link_does_not_undo_the_write_of_a_third_site() {
     let (here, there) = sites([false; 2]).await;
     let third = third([&here, &there]).await;
@@ -187,7 +187,7 @@ async fn a_lagging_link_does_not_undo_the_write_of_a_third_site() {
     );
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_delete_of_a_replica_reaches_its_source_and_the_other_destinations() {
     for mode in MODES {
         let (here, there) = sites(mode).await;
@@ -220,7 +220,7 @@ async fn a_delete_of_a_replica_reaches_its_source_and_the_other_destinations() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn versions_and_markers_that_either_site_deletes_go_at_both() {
     let (here, there) = sites([true, true]).await;
     for site in [&here, &there] {
@@ -249,7 +249,7 @@ async fn versions_and_markers_that_either_site_deletes_go_at_both() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_backfill_refills_a_lost_site_with_replicas_in_their_order() {
     let (here, there) = sites([true, true]).await;
     here.put("k", "1").await;
@@ -277,7 +277,7 @@ async fn a_backfill_refills_a_lost_site_with_replicas_in_their_order() {
     assert_eq!(tags.await.element("Value").unwrap(), "v");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_second_bucket_cannot_take_over_a_key_of_the_destination() {
     let (here, there) = sites([false; 2]).await;
     here.replicate(DELETES).await;
@@ -310,7 +310,7 @@ async fn a_second_bucket_cannot_take_over_a_key_of_the_destination() {
     assert_eq!(there.read("own").await.unwrap(), "second");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_bucket_that_is_its_own_destination_fails() {
     let (here, _there) = sites([true; 2]).await;
     let client = Some(&here.client);
@@ -325,7 +325,7 @@ async fn a_bucket_that_is_its_own_destination_fails() {
     assert_eq!(here.status("k").await.unwrap(), "FAILED");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_rule_needs_a_grant_unless_the_bucket_has_one_that_includes_it() {
     let (here, _there) = sites([false; 2]).await;
     let policy = |remote: &str| {

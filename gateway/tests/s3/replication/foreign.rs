@@ -8,6 +8,7 @@ use bytes::Bytes;
 use enfilade_core::api::residency::RemoteId;
 use enfilade_core::api::work::Queue;
 use enfilade_core::env::Env;
+use enfilade_core::testing::pace;
 use http::request::Parts;
 use http::{Request, Response};
 use http_body_util::{BodyExt as _, Full};
@@ -173,6 +174,7 @@ async fn serve(store: Arc<Mutex<Store>>, request: Request<Incoming>) -> Result<R
 
 /// A site that replicates everything to a store.
 async fn start(is_versioned: bool) -> (Site, Arc<Mutex<Store>>) {
+    pace();
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let (here, mut there) = sites([is_versioned, false]).await;
     there.client.address = listener.local_addr().unwrap();
@@ -193,7 +195,7 @@ async fn start(is_versioned: bool) -> (Site, Arc<Mutex<Store>>) {
     (here, store)
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_later_write_stays_current_whoever_made_it() {
     for is_versioned in [false, true] {
         for (is_lost, is_deleted) in [(false, false), (true, false), (false, true), (true, true)] {
@@ -214,7 +216,7 @@ async fn a_later_write_stays_current_whoever_made_it() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_backlog_passes_older_objects_and_its_own_markers() {
     for lacks_preconditions in [false, true] {
         let (here, store) = start(true).await;
@@ -235,7 +237,7 @@ async fn a_backlog_passes_older_objects_and_its_own_markers() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_write_between_the_check_and_the_transfer_survives() {
     for (is_first, method) in [(true, "PUT"), (false, "PUT"), (false, "DELETE")] {
         let (here, store) = start(false).await;
@@ -250,7 +252,7 @@ async fn a_write_between_the_check_and_the_transfer_survives() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn temporary_refusals_make_writes_and_deletes_wait() {
     let (here, store) = start(true).await;
     let outlast = async |refusal, method: &'static str, version: &str| {

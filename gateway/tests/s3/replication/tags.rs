@@ -42,7 +42,7 @@ impl Site {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn tags_of_a_failover_outlast_locks_and_rechecks_and_return_with_a_failback() {
     let (here, there) = sites([true; 2]).await;
     for site in [&here, &there] {
@@ -73,7 +73,7 @@ async fn tags_of_a_failover_outlast_locks_and_rechecks_and_return_with_a_failbac
     assert_eq!(there.value().await, "");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_original_passes_later_tags_on_and_a_lagging_site_does_not_undo_them() {
     let (here, there) = sites([false; 2]).await;
     let third = third([&here, &there]).await;
@@ -97,7 +97,7 @@ async fn the_original_passes_later_tags_on_and_a_lagging_site_does_not_undo_them
     assert_eq!(third.value().await, "newest");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_destination_refuses_older_tags_and_a_restored_source_spares_later_ones() {
     let (here, there) = sites([false; 2]).await;
     here.replicate("").await;
@@ -121,7 +121,7 @@ async fn a_destination_refuses_older_tags_and_a_restored_source_spares_later_one
     assert!(there.tagged_ms().await > lost_ms);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn only_a_change_of_tags_replaces_those_of_a_destination_without_dates() {
     let (here, _there) = sites([true; 2]).await;
     let cluster = Cluster::at(Level::SECOND, |_| {}).await;

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
+use enfilade_core::testing::pace;
 use http_body_util::Full;
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
@@ -35,6 +36,7 @@ struct Issuer {
 
 impl Issuer {
     async fn start() -> Self {
+        pace();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}/realm", listener.local_addr().unwrap());
         let pair = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
@@ -110,7 +112,7 @@ async fn exchange(client: &Client, token: &str) -> Answer {
     client.exchange(unsigned(client, &parameters)).await
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_token_of_a_registered_issuer_becomes_a_session() {
     let (cluster, issuer) = (Cluster::start().await, Issuer::start().await);
     let client = cluster.bucket("data").await;
@@ -138,7 +140,7 @@ async fn a_token_of_a_registered_issuer_becomes_a_session() {
     worker.get("/data/k").await.refused(400, "InvalidToken");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn every_claim_is_checked() {
     let (cluster, issuer) = (Cluster::start().await, Issuer::start().await);
     issuer.register(&cluster, |_| {}).await;
@@ -160,7 +162,7 @@ async fn every_claim_is_checked() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn only_a_public_key_of_the_issuer_verifies_a_token() {
     let (cluster, issuer) = (Cluster::start().await, Issuer::start().await);
     issuer.register(&cluster, |_| {}).await;
@@ -182,7 +184,7 @@ async fn only_a_public_key_of_the_issuer_verifies_a_token() {
     assert_eq!(stranger.requests(), 0);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn registered_keys_need_no_reachable_issuer() {
     let (cluster, issuer) = (Cluster::start().await, Issuer::start().await);
     let (client, token) = (cluster.client(), issuer.sign(&issuer.claims()));

@@ -9,6 +9,7 @@ use enfilade_core::api::memory::MemoryMetadata;
 use enfilade_core::api::root::{Addresses, Birth, RootCommand};
 use enfilade_core::api::work::JobId;
 use enfilade_core::env::Env;
+use enfilade_core::testing::{FaultyMetadata, check, pace, until};
 use enfilade_crypto::keyring::Keyring;
 use enfilade_gateway::jobs::{self, JobReport, JobRunner, JobSpec};
 use enfilade_gateway::kms::Kms;
@@ -23,13 +24,12 @@ use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
 use super::client::{ACCESS_KEY, Client, SECRET_KEY, call};
-use super::scripted::Scripted;
 
 const ENCLOSURES: u32 = 6;
 
 /// A running gateway, and what it runs on.
 pub(crate) struct Cluster {
-    pub(crate) metadata: Arc<Scripted>,
+    pub(crate) metadata: Arc<FaultyMetadata>,
     pub(crate) nodes: Arc<MemoryNodes>,
     pub(crate) registry: prometheus::Registry,
     pub(crate) keyring: Keyring,
@@ -71,6 +71,7 @@ impl Cluster {
         level: Level,
         change: impl FnOnce(&mut GatewaySettings),
     ) -> Self {
+        pace();
         let env = Env::real();
         let profile: Profile = "4+2".parse().unwrap();
         let birth = Birth {
@@ -81,7 +82,7 @@ impl Cluster {
             replicas: vec![EnclosureId::new(1)],
         };
         let metadata = MemoryMetadata::born_at(birth, env.clone(), level);
-        let metadata = Arc::new(Scripted::new(metadata));
+        let metadata = Arc::new(FaultyMetadata::around(metadata, env.clone()));
         let nodes = Arc::new(MemoryNodes::new(
             cluster,
             Incarnation::new(1),
@@ -251,16 +252,13 @@ impl Cluster {
         id: JobId,
         test: impl Fn(&JobReport) -> bool,
     ) -> JobReport {
-        let mut last = None;
-        let is_met = super::eventually(async || {
+        let job = until("the job is as wanted", async || {
             self.refresh().await;
             let (root, documents) = (self.gateway.view().root(), self.gateway.view().documents());
             let report = jobs::report(&*self.metadata, &root, &documents, id).await;
-            last = report.unwrap();
-            last.as_ref().is_some_and(&test)
+            check(report.unwrap(), |job| job.as_ref().is_some_and(&test))
         });
-        assert!(is_met.await, "timed out waiting for a job: {last:#?}");
-        last.unwrap()
+        job.await.unwrap()
     }
 
     /// Stops the server; done when it has ended.

@@ -43,7 +43,7 @@ impl Cluster {
         let id = JobSpec::Queue(queue).standing_id().unwrap();
         self.job_until(id, |job| {
             if job.tasks.iter().any(|task| task.state == "retrying") {
-                self.metadata.inner.advance(Duration::from_millis(200));
+                self.metadata.advance(Duration::from_millis(200));
             }
             test(job)
         })

@@ -8,6 +8,7 @@ use enfilade_core::api::MetadataClient;
 use enfilade_core::api::residency::CopyState;
 use enfilade_core::api::work::Queue;
 use enfilade_core::env::Env;
+use enfilade_core::testing::until;
 use enfilade_gateway::jobs::MoveAction::{Migrate, Premigrate};
 use enfilade_gateway::jobs::{self, JobReport, JobSpec, JobState};
 
@@ -15,7 +16,6 @@ use super::fixture::{COLD, Fixture, flip_byte};
 use crate::encryption::fixture::noise;
 use crate::support::client::call;
 use crate::support::cluster::Cluster;
-use crate::support::until;
 
 const LEN: usize = 200_000;
 
@@ -69,7 +69,7 @@ async fn with_objects(keys: &[&str]) -> Fixture {
     fixture
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn an_audit_finds_and_repairs_every_kind_of_damage() {
     let keys = [
         "intact",
@@ -120,7 +120,7 @@ async fn an_audit_finds_and_repairs_every_kind_of_damage() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_damaged_last_copy_is_kept_until_its_bytes_return() {
     let fixture = with_objects(&["only"]).await;
     fixture.run(Migrate, COLD).await;
@@ -139,7 +139,7 @@ async fn a_damaged_last_copy_is_kept_until_its_bytes_return() {
     assert_eq!(state().await, CopyState::Verified);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn an_audit_waits_for_a_tier_that_is_down_and_marks_nothing() {
     let fixture = with_objects(&["key"]).await;
     fixture.run(Migrate, COLD).await;
@@ -165,7 +165,7 @@ async fn an_audit_waits_for_a_tier_that_is_down_and_marks_nothing() {
     assert_eq!(fixture.record("key").await, before);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_lost_bucket_description_is_written_again() {
     let fixture = with_objects(&["key"]).await;
     fixture.run(Migrate, COLD).await;
@@ -182,7 +182,7 @@ async fn a_lost_bucket_description_is_written_again() {
     assert_eq!(fs::read(&description).unwrap(), before);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_sweep_deletes_only_old_unreferenced_objects() {
     let fixture = with_objects(&["live", "bare", "stray", "late", "young"]).await;
     fixture.run(Migrate, COLD).await;

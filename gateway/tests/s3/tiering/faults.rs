@@ -29,7 +29,7 @@ async fn assert_intact(fixture: &Fixture) {
     assert!(fixture.client.get("/data/key").await.expect(200).body == noise(LEN, 1));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_tier_that_is_down_fails_only_reads_of_its_data() {
     let fixture = with_object().await;
     fixture.run(Migrate, COLD).await;
@@ -49,7 +49,7 @@ async fn a_tier_that_is_down_fails_only_reads_of_its_data() {
     assert_intact(&fixture).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_migration_keeps_local_data_until_its_tier_returns() {
     for is_premigrated in [false, true] {
         let fixture = with_object().await;
@@ -78,7 +78,7 @@ async fn a_migration_keeps_local_data_until_its_tier_returns() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_damaged_copy_gives_503_and_is_never_recalled() {
     let fixture = with_object().await;
     fixture.run(Migrate, COLD).await;
@@ -110,7 +110,7 @@ async fn a_damaged_copy_gives_503_and_is_never_recalled() {
     assert_intact(&fixture).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_read_continues_from_another_copy() {
     let fixture = with_object().await;
     fixture.run(Migrate, COLD).await;
@@ -120,7 +120,7 @@ async fn a_read_continues_from_another_copy() {
     assert_intact(&fixture).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_copy_that_decayed_since_premigration_is_replaced_before_local_data_goes() {
     let fixture = with_object().await;
     fixture.run(Premigrate, COLD).await;
@@ -137,7 +137,7 @@ async fn a_copy_that_decayed_since_premigration_is_replaced_before_local_data_go
     assert_eq!(fixture.manifests(COLD)[0]["key"], "key");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn concurrent_jobs_leave_one_copy_of_each_version() {
     let fixture = Fixture::start().await;
     for seed in 0..8 {
@@ -165,7 +165,7 @@ async fn concurrent_jobs_leave_one_copy_of_each_version() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_remote_copy_stays_while_an_enclosure_is_silent_or_suspect() {
     for is_suspect in [false, true] {
         let fixture = with_object().await;
@@ -203,7 +203,7 @@ async fn a_remote_copy_stays_while_an_enclosure_is_silent_or_suspect() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_description_of_another_bucket_with_the_same_id_is_never_replaced() {
     let description = |fixture: &Fixture| {
         let mut files = fs::read_dir(fixture.root(COLD).join("buckets")).unwrap();

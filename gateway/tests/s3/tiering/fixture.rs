@@ -8,6 +8,7 @@ use enfilade_core::api::MetadataClient;
 use enfilade_core::api::key::ObjectKey;
 use enfilade_core::api::record::ObjectRecord;
 use enfilade_core::api::residency::RemoteId;
+use enfilade_core::testing::until;
 use enfilade_gateway::jobs::{JobReport, JobSpec, JobState, MoveAction};
 use enfilade_gateway::remotes::{self, Remote};
 use enfilade_placement::BucketId;
@@ -16,7 +17,6 @@ use tempfile::TempDir;
 
 use crate::support::client::{Answer, Client, call};
 use crate::support::cluster::Cluster;
-use crate::support::until;
 
 pub(crate) const COLD: RemoteId = RemoteId(1);
 pub(crate) const DEEP: RemoteId = RemoteId(2);
@@ -132,10 +132,7 @@ impl Fixture {
 
     /// Advances partition time a little, so that a task that has backed off runs again.
     pub(crate) fn tick(&self) {
-        self.cluster
-            .metadata
-            .inner
-            .advance(Duration::from_millis(100));
+        self.cluster.metadata.advance(Duration::from_millis(100));
     }
 
     /// Lets the time for released copies pass, until the tier has `count` objects.
@@ -151,7 +148,7 @@ impl Fixture {
                 .iter()
                 .all(|it| it.tasks.iter().all(|task| !task.is_leased(it.now)));
             if is_idle {
-                self.cluster.metadata.inner.advance(KEEP);
+                self.cluster.metadata.advance(KEEP);
             }
             self.files(tier, "").len() == count
         };

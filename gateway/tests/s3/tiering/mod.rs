@@ -7,13 +7,13 @@ mod recover;
 mod safeguards;
 
 use bytes::Bytes;
+use enfilade_core::testing::until;
 use enfilade_gateway::jobs::MoveAction::{Migrate, Premigrate, Recall};
 
 use self::fixture::{COLD, DEEP, Fixture, Options};
 use crate::compression::{digits, set_compression};
 use crate::encryption::fixture::{FRAME, MODES, Mode, PART, Upload, noise};
 use crate::support::client::call;
-use crate::support::until;
 
 /// Objects of every layout, in every mode of encryption, and compressed ones.
 async fn write_all_kinds(fixture: &Fixture) -> Vec<(String, Mode, Bytes)> {
@@ -51,7 +51,7 @@ async fn write_all_kinds(fixture: &Fixture) -> Vec<(String, Mode, Bytes)> {
     objects
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn every_kind_of_object_reads_the_same_after_each_move() {
     let fixture = Fixture::start().await;
     let (client, objects) = (&fixture.client, write_all_kinds(&fixture).await);
@@ -105,7 +105,7 @@ async fn every_kind_of_object_reads_the_same_after_each_move() {
     assert!(copy.body == noise(4 * PART + 50, 9) && copy.header("x-amz-storage-class").is_empty());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_dry_run_counts_a_prefix_and_listings_show_the_class() {
     let fixture = Fixture::start().await;
     let client = &fixture.client;
@@ -140,7 +140,7 @@ async fn a_dry_run_counts_a_prefix_and_listings_show_the_class() {
     );
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_copy_onto_itself_stays_on_the_tier_unless_it_names_standard() {
     let fixture = Fixture::start().await;
     let client = &fixture.client;
@@ -160,7 +160,7 @@ async fn a_copy_onto_itself_stays_on_the_tier_unless_it_names_standard() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn manifests_follow_changes_and_released_copies_are_deleted_after_their_time() {
     let fixture = Fixture::start().await;
     let client = &fixture.client;
@@ -198,7 +198,7 @@ async fn manifests_follow_changes_and_released_copies_are_deleted_after_their_ti
     fixture.collect_garbage(COLD, 0).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_version_moves_between_tiers_and_leaves_them_on_request() {
     let fixture = Fixture::start().await;
     let body = noise(3 * FRAME, 1);
@@ -223,7 +223,7 @@ async fn a_version_moves_between_tiers_and_leaves_them_on_request() {
     assert!(fixture.client.get("/data/key").await.body == body);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn restore_object_answers_as_s3_does() {
     const DAY: &str = "<RestoreRequest><Days>1</Days></RestoreRequest>";
     let fixture = Fixture::start().await;

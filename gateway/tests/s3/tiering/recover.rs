@@ -76,7 +76,7 @@ async fn enable_versioning(client: &Client) {
     client.send(request).await.expect(200);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn every_kind_of_version_is_recovered_with_its_identity() {
     let fixture = Fixture::start().await;
     let (old, objects) = (&fixture.client, write_all_kinds(&fixture).await);
@@ -116,7 +116,7 @@ async fn every_kind_of_version_is_recovered_with_its_identity() {
     assert_eq!(client.get("/data/versions").await.text(), "third");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_version_whose_successor_is_lost_neither_becomes_current_nor_expires() {
     let fixture = Fixture::start().await;
     enable_versioning(&fixture.client).await;
@@ -142,7 +142,7 @@ async fn a_version_whose_successor_is_lost_neither_becomes_current_nor_expires()
     assert_eq!(cluster.client().send(version).await.text(), "old");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_later_recovery_adds_copies_and_undoes_no_change_of_the_owner() {
     let fixture = Fixture::start().await;
     for key in ["both", "deleted", "overwritten"] {
@@ -169,7 +169,7 @@ async fn a_later_recovery_adds_copies_and_undoes_no_change_of_the_owner() {
     fixture.unmounted(COLD, read).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn damage_is_reported_and_the_rest_is_recovered() {
     let fixture = Fixture::start().await;
     for key in ["intact", "corrupt", "hollow", "bare"] {
@@ -197,7 +197,7 @@ async fn damage_is_reported_and_the_rest_is_recovered() {
     client.get(&format!("/{bucket}/hollow")).await.expect(503);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn unrecovered_copies_survive_a_name_conflict_and_a_sweep() {
     let fixture = Fixture::start().await;
     fixture.client.put("/data/key", "only copy").await;
@@ -231,7 +231,7 @@ async fn unrecovered_copies_survive_a_name_conflict_and_a_sweep() {
 }
 
 /// Restored metadata may hold an intent whose upload was confirmed after the backup.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn an_inherited_intent_never_costs_its_copy() {
     let fixture = Fixture::start().await;
     fixture.client.put("/data/key", "bytes").await;
@@ -274,7 +274,7 @@ async fn an_inherited_intent_never_costs_its_copy() {
     fixture.unmounted(DEEP, read).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_cluster_without_the_class_of_a_recovered_version_recalls_it_to_that_of_the_bucket() {
     let (fixture, class) = (Fixture::start().await, "x-amz-storage-class");
     fixture

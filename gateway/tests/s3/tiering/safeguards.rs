@@ -8,6 +8,7 @@ use enfilade_core::api::residency::RemoteId;
 use enfilade_core::api::root::{LedgerRange, LedgerRow, RootCommand};
 use enfilade_core::api::work::{JobId, Queue};
 use enfilade_core::env::Env;
+use enfilade_core::testing::{Turn, until};
 use enfilade_gateway::jobs::MoveAction::{Migrate, Premigrate, Recall};
 use enfilade_gateway::jobs::{self, JobReport, JobSpec};
 use enfilade_gateway::remotes::{self, Remote, RemoteKind};
@@ -20,8 +21,6 @@ use super::fixture::{COLD, DEEP, Fixture, Options};
 use crate::encryption::fixture::{FRAME, noise};
 use crate::support::client::{Call, Client, call};
 use crate::support::cluster::Cluster;
-use crate::support::scripted::Turn;
-use crate::support::until;
 
 const CLOUD: RemoteId = RemoteId(3);
 const LEN: usize = 4 * FRAME;
@@ -135,7 +134,7 @@ fn skips(job: &JobReport, count: u64, reason: &str) -> bool {
     job.skipped == count && job.notes.iter().any(explains)
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn locked_versions_migrate_only_to_a_tier_that_allows_it() {
     let fixture = vault_with_locks().await;
     fixture.run(Premigrate, COLD).await;
@@ -156,7 +155,7 @@ async fn locked_versions_migrate_only_to_a_tier_that_allows_it() {
     assert_eq!(fixture.record("held").await.residency().class, Some(COLD));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn lifecycle_and_tiering_rules_leave_locked_versions_until_the_lock_ends() {
     for spec in [JobSpec::Lifecycle, JobSpec::Tiering] {
         let fixture = vault_with_locks().await;
@@ -183,7 +182,7 @@ async fn lifecycle_and_tiering_rules_leave_locked_versions_until_the_lock_ends()
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn rules_skip_a_read_only_tier_and_catch_up_after_its_claim() {
     let fixture = Fixture::start().await;
     let set_owner = async |owner: String| {
@@ -227,7 +226,7 @@ async fn rules_skip_a_read_only_tier_and_catch_up_after_its_claim() {
     until("the rules catch up", async || has_copies(COLD, 3)).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_lock_that_arrives_just_before_the_drop_keeps_the_local_data() {
     let fixture = vault().await;
     fixture.run(Premigrate, COLD).await;
@@ -243,7 +242,7 @@ async fn a_lock_that_arrives_just_before_the_drop_keeps_the_local_data() {
     assert!(fixture.record("plain").await.is_local());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_migrated_version_that_is_locked_later_is_a_warning_and_its_restore_does_not_expire() {
     let fixture = vault().await;
     fixture.run(Migrate, COLD).await;
@@ -266,7 +265,7 @@ async fn a_migrated_version_that_is_locked_later_is_a_warning_and_its_restore_do
     until("the restore expires", has_expired).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_expiry_that_is_announced_on_a_write_or_a_later_read_keeps_the_local_data() {
     for is_premigrated in [false, true] {
         let (fixture, cloud) = (vault().await, Cluster::start().await);
@@ -295,7 +294,7 @@ async fn an_expiry_that_is_announced_on_a_write_or_a_later_read_keeps_the_local_
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_remote_copy_is_released_only_once_the_local_data_has_every_fragment() {
     let set = |state| RootCommand::SetEnclosure {
         id: EnclosureId::new(2),

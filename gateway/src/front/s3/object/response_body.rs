@@ -123,13 +123,14 @@ impl ByteStream for DownloadBody {
 
 #[cfg(test)]
 mod tests {
+    use enfilade_core::testing::eventually;
     use futures::stream;
 
     use super::*;
 
     const LONG: Duration = Duration::from_secs(600);
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_read_that_ends_early_breaks_the_connection() {
         let bytes = stream::iter([Ok(Bytes::from_static(b"ab"))]).boxed();
         let mut blob = outgoing(bytes, 3, &Env::real(), LONG);
@@ -137,7 +138,7 @@ mod tests {
         assert!(blob.next().await.unwrap().is_err());
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn what_a_client_does_not_take_is_let_go_of() {
         let held = Arc::new(());
         let keeps = Arc::clone(&held);
@@ -152,16 +153,14 @@ mod tests {
             Duration::from_millis(20),
         );
         assert!(blob.next().await.unwrap().is_ok());
-        while Arc::strong_count(&held) > 1 {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
+        eventually(async || Arc::strong_count(&held) == 1).await;
         assert!(
             blob.next().await.unwrap().is_err(),
             "and never a short object"
         );
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_client_that_waits_for_a_slow_drive_is_not_given_up() {
         let idle = Duration::from_millis(20);
         let bytes = stream::once(async move {

@@ -2,6 +2,7 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use enfilade_core::testing::{eventually, pace};
 use futures::future::join_all;
 use md5::{Digest as _, Md5 as Reference};
 use proptest::prelude::*;
@@ -107,8 +108,9 @@ async fn queued_stream(lanes: &Lanes, pieces: &[Bytes]) -> Md5Stream {
     stream
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn many_bodies_share_rows_and_a_lone_one_waits_for_none() {
+    pace();
     let (lanes, gate) = gated_lanes(Kernel::best());
     let bodies: Vec<Vec<Bytes>> = (0..16).map(|at| vec![noise(1 << 20, at); 2]).collect();
     let streams = join_all(bodies.iter().map(|pieces| queued_stream(&lanes, pieces))).await;
@@ -145,11 +147,12 @@ async fn active_stream(lanes: &Lanes) -> Md5Stream {
 }
 
 async fn until_hashed(lanes: &Lanes, bytes: usize) {
-    crate::path::tests::until(|| lanes.counts().bytes == bytes as u64).await;
+    eventually(async || lanes.counts().bytes == bytes as u64).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn bodies_that_arrive_one_after_the_other_share_rows() {
+    pace();
     let lanes = patient_lanes();
     let mut streams = Vec::new();
     for _ in 0..Kernel::best().row() {
@@ -172,8 +175,9 @@ async fn bodies_that_arrive_one_after_the_other_share_rows() {
     assert!(blocks <= (2 * 8 * piece.len() / BLOCK) as u64, "{blocks}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_body_is_hashed_unasked_once_the_others_have_settled_or_left() {
+    pace();
     let lanes = patient_lanes();
     let mut paused = active_stream(&lanes).await;
     let mut stream = active_stream(&lanes).await;
@@ -187,16 +191,18 @@ async fn a_body_is_hashed_unasked_once_the_others_have_settled_or_left() {
     until_hashed(&lanes, 23 * BLOCK).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_full_queue_does_not_wait_for_other_bodies() {
+    pace();
     let lanes = patient_lanes();
     let _idle = active_stream(&lanes).await;
     let pieces = vec![noise(BACKLOG / 4, 1); 12];
     assert_eq!(hash(&lanes, &pieces).await, Ok(reference(&pieces.concat())));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_queue_of_a_stalled_body_is_hashed_in_the_end() {
+    pace();
     let lanes = Lanes::new(Kernel::best(), 1);
     let _idle = active_stream(&lanes).await;
     let mut stalled = active_stream(&lanes).await;
@@ -256,8 +262,9 @@ fn a_body_waits_when_too_many_of_its_pieces_do_and_holds_nothing_when_it_is_gone
     });
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_short_body_does_not_wait_for_the_end_of_long_ones() {
+    pace();
     let (lanes, gate) = gated_lanes(Kernel::Single);
     let long = queued_stream(&lanes, &vec![noise(1 << 20, 1); PIECES_MAX]).await;
     let bytes = [noise(100_000, 2)];

@@ -1,5 +1,7 @@
 //! Compressed blobs through the data path, with and without encryption.
 
+use enfilade_core::testing::eventually;
+
 use super::*;
 use crate::path::compression::tests::{encode, offsets, text};
 use crate::path::types::CompressionError;
@@ -61,7 +63,7 @@ impl Fixture {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn bodies_of_any_length_and_content_round_trip_with_the_clients_digests() {
     let fixture = Fixture::new().await;
     for len in [0, 1, 500, FRAME, FRAME + 1, 4 * FRAME, 9 * FRAME + 1] {
@@ -84,10 +86,10 @@ async fn bodies_of_any_length_and_content_round_trip_with_the_clients_digests() 
             }
         }
     }
-    until(|| fixture.leased() == 0).await;
+    eventually(async || fixture.leased() == 0).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn every_range_around_frame_and_part_boundaries_is_read_correctly() {
     let fixture = Fixture::new().await;
     let mixed = [text(FRAME, 1), noise(FRAME, 1), text(FRAME + 5, 2)].concat();
@@ -132,7 +134,7 @@ async fn every_range_around_frame_and_part_boundaries_is_read_correctly() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_range_fetches_only_its_frames_and_their_table_entries() {
     let (fixture, bytes) = (Fixture::new().await, text(8 * FRAME, 1));
     let stored = encode(&bytes);
@@ -155,7 +157,7 @@ async fn a_range_fetches_only_its_frames_and_their_table_entries() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn damaged_frames_and_table_entries_fail_the_read() {
     let fixture = Fixture::new().await;
     let bytes = [text(2 * FRAME, 1), noise(FRAME, 1), text(FRAME, 2)].concat();
@@ -220,7 +222,7 @@ async fn damaged_frames_and_table_entries_fail_the_read() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_body_that_fails_or_ends_early_is_not_stored() {
     let fixture = Fixture::new().await;
     for len in [500, FRAME, 4 * FRAME, 5 * FRAME] {
@@ -242,5 +244,5 @@ async fn a_body_that_fails_or_ends_early_is_not_stored() {
             ));
         }
     }
-    until(|| fixture.leased() == 0).await;
+    eventually(async || fixture.leased() == 0).await;
 }

@@ -84,7 +84,7 @@ impl Applicant for Write<'_> {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_stale_reading_admits_one_window_and_no_more() {
     let (store, stale, other) = (Store::default(), Arc::<Meter>::default(), Arc::default());
     stale.check(&store.write(0, 1)).await.unwrap().unwrap();
@@ -96,7 +96,7 @@ async fn a_stale_reading_admits_one_window_and_no_more() {
     assert_eq!(store.total(), LIMIT + WINDOW);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn writes_within_the_window_share_a_reading() {
     let (store, meter) = (Store::default(), Arc::default());
     for key in 0..100 {
@@ -105,7 +105,7 @@ async fn writes_within_the_window_share_a_reading() {
     assert_eq!(store.readings.load(Ordering::Relaxed), 100 / WINDOW);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_write_that_may_yet_fail_delays_another_but_does_not_refuse_it() {
     let (store, meter) = (Store::default(), Arc::<Meter>::default());
     let first = meter.reserve(&store.write(0, LIMIT)).await;

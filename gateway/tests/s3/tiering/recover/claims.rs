@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use enfilade_core::api::work::Queue;
 use enfilade_core::env::Env;
+use enfilade_core::testing::Turn;
 use enfilade_gateway::jobs::MoveAction::{Migrate, Premigrate, Recall};
 use enfilade_gateway::jobs::{self, JobReport};
 use tokio::sync::Barrier;
@@ -12,7 +13,6 @@ use tokio::sync::Barrier;
 use super::{add_tiers, enable_versioning, recover, standby};
 use crate::support::client::{Call, call};
 use crate::support::cluster::Cluster;
-use crate::support::scripted::Turn;
 use crate::tiering::audit::settle;
 use crate::tiering::fixture::{COLD, Fixture, Options};
 
@@ -48,7 +48,7 @@ async fn rehearsed(paths: &[&str]) -> (Fixture, Vec<String>, Cluster) {
     (live, ids, cluster)
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_lock_on_the_tier_survives_an_owner_that_does_not_know_it() {
     const TAGS: &str =
         "<Tagging><TagSet><Tag><Key>k</Key><Value>v</Value></Tag></TagSet></Tagging>";
@@ -95,7 +95,7 @@ async fn a_lock_on_the_tier_survives_an_owner_that_does_not_know_it() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_copy_that_the_owner_did_not_know_undoes_none_of_its_changes() {
     let paths = [
         "/data/held",
@@ -159,7 +159,7 @@ async fn a_copy_that_the_owner_did_not_know_undoes_none_of_its_changes() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn an_owner_lifts_the_locks_that_it_has_recovered_or_set() {
     let paths = ["/data/held", "/data/bypassed", "/data/own", "/data/eased"];
     let (live, ids, cluster) = rehearsed(&paths).await;
@@ -192,7 +192,7 @@ async fn an_owner_lifts_the_locks_that_it_has_recovered_or_set() {
     }
     cluster.run_jobs();
     let is_delivered = |job: &JobReport| {
-        cluster.metadata.inner.advance(Duration::from_millis(100));
+        cluster.metadata.advance(Duration::from_millis(100));
         job.backlog.unwrap().entries == 0
     };
     cluster
@@ -207,7 +207,7 @@ async fn an_owner_lifts_the_locks_that_it_has_recovered_or_set() {
     assert!(until.starts_with("2098"), "{until}");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_former_owner_does_not_clean_up_an_upload_that_its_successor_has_recovered() {
     let former = Fixture::start().await;
     former.client.put("/data/key", "bytes").await.expect(200);

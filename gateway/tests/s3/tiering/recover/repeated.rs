@@ -10,7 +10,7 @@ use crate::support::client::call;
 use crate::tiering::audit::{file, finished, settle, sweep};
 use crate::tiering::fixture::{COLD, DEEP, Fixture, Options};
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_deletion_on_the_tier_removes_only_that_copy() {
     let live = Fixture::start().await;
     let keys = ["collected", "local", "marked", "twice"];
@@ -59,7 +59,7 @@ async fn a_deletion_on_the_tier_removes_only_that_copy() {
     assert_eq!((audit.objects, audit.failed), (0, 0));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_repeated_recovery_ends_with_the_versions_of_a_first_one() {
     let live = Fixture::start().await;
     enable_versioning(&live.client).await;
