@@ -23,6 +23,8 @@ mod metrics;
 mod rules;
 #[path = "tidy/source.rs"]
 mod source;
+#[path = "tidy/time.rs"]
+mod time;
 
 use source::Source;
 
@@ -138,6 +140,11 @@ fn a_silenced_lint_has_its_reason() {
 #[test]
 fn time_and_randomness_come_from_the_environment() {
     check("environment", rules::environment);
+}
+
+#[test]
+fn tests_share_one_clock_and_run_on_virtual_time() {
+    check("time", time::time);
 }
 
 #[test]

@@ -309,7 +309,7 @@ mod tests {
         (succeeded, schemes.into_inner())
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn version_1_gets_the_password_only_in_confidence_or_by_consent() {
         let both = (true, vec![SCHEME.to_owned(), "Basic".to_owned()]);
         assert_eq!(sent_to_version_1(false, true).await, both);

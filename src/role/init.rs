@@ -164,7 +164,7 @@ async fn begin(config: &InitConfig) -> Result<()> {
 mod tests {
     use super::*;
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn the_token_is_made_once_and_nonsense_is_refused() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("cluster.toml");

@@ -595,10 +595,13 @@ async fn take(what: &str, address: Option<SocketAddr>) -> Result<Option<TcpListe
 
 #[cfg(test)]
 mod tests {
+    use enfilade_core::testing::pace;
+
     use super::*;
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_port_that_becomes_free_in_time_is_taken() {
+        pace();
         let first = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = first.local_addr().unwrap();
         let second = tokio::spawn(take("a test", Some(address)));

@@ -165,6 +165,7 @@ fn refuse_foreign(layout: &Layout) -> Result<()> {
 #[cfg(test)]
 mod tests {
     use clap::Parser as _;
+    use enfilade_core::testing::pace;
 
     use super::*;
     use crate::command::{Cli, Command};
@@ -193,7 +194,7 @@ mod tests {
         }
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_folder_is_resumed_as_it_is_and_held_by_one_at_a_time() {
         let folder = tempfile::tempdir().unwrap();
         let data = folder.path().join("a/b");
@@ -219,8 +220,9 @@ mod tests {
         assert!(error.contains("--drives 9 (it has 4)"), "{error}");
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn what_cannot_be_is_refused_before_anything_is_made() {
+        pace();
         let folder = tempfile::tempdir().unwrap();
         let data = folder.path().join("data");
         let text = data.to_str().unwrap();
@@ -241,7 +243,7 @@ mod tests {
         assert!(!data.exists(), "nothing was made");
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_new_file_system_counts_as_empty() {
         let folder = tempfile::tempdir().unwrap();
         for name in ["lost+found", ".snapshots", ".Trash-1000"] {
@@ -252,7 +254,7 @@ mod tests {
         assert!(folder.path().join("lost+found").is_dir());
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn files_of_others_are_left_alone() {
         let folder = tempfile::tempdir().unwrap();
         let text = folder.path().to_str().unwrap();

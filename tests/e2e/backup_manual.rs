@@ -8,9 +8,10 @@ use std::time::{Duration, SystemTime};
 
 use aws_sdk_s3::primitives::ByteStream;
 use aws_sdk_s3::types::{ObjectLockMode, ServerSideEncryption};
+use enfilade_core::testing::eventually;
 use serde_json::Value;
 
-use crate::cluster::{Cluster, bytes, run, until};
+use crate::cluster::{Cluster, bytes, run};
 use crate::objects::{get, put};
 use crate::refused;
 use crate::restore::{keys, logs, report, scheduled, until_told, volume_of};
@@ -65,7 +66,7 @@ async fn fill(cluster: &Cluster) -> Objects {
 /// Moves every version at least once, to a class, a tier and volumes newer than the backup.
 async fn move_everything(cluster: &Cluster, safe: &Path) {
     admin(cluster, "partition split 1 --at data/class/secret").await;
-    until(|| async { admin(cluster, "partition list").await[2] != Value::Null }).await;
+    eventually(|| async { admin(cluster, "partition list").await[2] != Value::Null }).await;
     admin(cluster, "class add WIDE --profile 3+1").await;
     add_tier(cluster, "LATE", safe).await;
     for line in [
@@ -133,7 +134,7 @@ async fn rehearse(data: &Path, backup: &Path, id: &str, objects: &Objects) {
     until_told(&cluster).await;
     check(&cluster, objects).await;
     assert_eq!(keys(&report(&cluster, "--gone").await), ["deleted"]);
-    until(|| names_unreadable(&cluster, "scratch/deleted")).await;
+    eventually(|| names_unreadable(&cluster, "scratch/deleted")).await;
     admin(&cluster, "meta restore finish").await;
     let version = locate(&cluster, "data/out/secret").await["version_id"].clone();
     let delete = cluster.client().delete_object().bucket(BUCKET);
@@ -156,7 +157,7 @@ async fn a_restore_keeps_every_version_that_jobs_have_moved_since_the_backup() {
     assert!(verified.status.success(), "{verified:?}");
     let volumes = logs(&data).keys().map(|log| volume_of(log)).collect();
     move_everything(&cluster, safe).await;
-    until(|| async { !scheduled(&data).await.is_empty() }).await;
+    eventually(|| async { !scheduled(&data).await.is_empty() }).await;
     cluster.stop().await;
     collect(&data, &volumes);
     rehearse(&data, &backup, id, &objects).await;
@@ -169,7 +170,7 @@ async fn a_restore_keeps_every_version_that_jobs_have_moved_since_the_backup() {
     restore(&data, &backup, id).await;
     cluster.up().await;
     let finish = ["meta", "restore", "finish", "--force"];
-    until(|| async { cluster.admin(&finish).await.is_ok() }).await;
+    eventually(|| async { cluster.admin(&finish).await.is_ok() }).await;
     check(&cluster, &objects).await;
     assert_eq!(locate(&cluster, "data/round/a").await["state"], "migrated");
     let version = locate(&cluster, "data/class/locked").await["version_id"].clone();
@@ -182,10 +183,10 @@ async fn a_restore_keeps_every_version_that_jobs_have_moved_since_the_backup() {
             admin(&cluster, &format!("tier {}", step.replace("TIER", tier))).await;
         }
     }
-    until(|| names_unreadable(&cluster, "scratch/deleted")).await;
+    eventually(|| names_unreadable(&cluster, "scratch/deleted")).await;
     let delete = cluster.client().delete_object().bucket("scratch");
     delete.key("deleted").send().await.unwrap();
-    until(|| async { !names_unreadable(&cluster, "scratch/deleted").await }).await;
+    eventually(|| async { !names_unreadable(&cluster, "scratch/deleted").await }).await;
 
     // The same backup once more, after moves of the restored cluster.
     admin(&cluster, "tier recall data --drop-remote --wait").await;
@@ -193,7 +194,7 @@ async fn a_restore_keeps_every_version_that_jobs_have_moved_since_the_backup() {
     restore(&data, &backup, id).await;
     fs::rename(safe.join("LATE"), safe.join("unmounted")).unwrap();
     cluster.up().await;
-    until(|| async { cluster.admin(&finish).await.is_ok() }).await;
+    eventually(|| async { cluster.admin(&finish).await.is_ok() }).await;
     check(&cluster, &objects).await;
     cluster.stop().await;
 }
@@ -219,7 +220,7 @@ async fn without_a_journal_nothing_claims_local_data_that_is_gone() {
     cluster.up().await;
     until_told(&cluster).await;
     admin(&cluster, "meta restore finish").await;
-    until(|| names_unreadable(&cluster, "data/moved")).await;
+    eventually(|| names_unreadable(&cluster, "data/moved")).await;
     let found = locate(&cluster, "data/moved").await;
     assert_eq!(found["state"], "lost");
     assert_eq!(found["copies"], Value::Array(Vec::new()));
@@ -232,7 +233,7 @@ async fn without_a_journal_nothing_claims_local_data_that_is_gone() {
     admin(&cluster, "tier pin data --wait").await;
     fs::rename(safe.join("COLD"), safe.join("unmounted")).unwrap();
     assert!(get(&cluster.client(), BUCKET, "moved").await == body);
-    until(|| async { !names_unreadable(&cluster, "data/moved").await }).await;
+    eventually(|| async { !names_unreadable(&cluster, "data/moved").await }).await;
     cluster.stop().await;
 }
 
@@ -261,7 +262,7 @@ async fn the_status_names_versions_whose_copies_have_left_the_tier() {
         let delete = client.delete_object().bucket(BUCKET).key(key);
         delete.send().await.unwrap();
     }
-    until(|| async { admin(&cluster, "tier show COLD").await["queued"] == 0 }).await;
+    eventually(|| async { admin(&cluster, "tier show COLD").await["queued"] == 0 }).await;
     cluster.stop().await;
     collect(&data, &volumes);
     restore(&data, &backup, made["cluster"].as_str().unwrap()).await;
@@ -269,11 +270,11 @@ async fn the_status_names_versions_whose_copies_have_left_the_tier() {
     until_told(&cluster).await;
     admin(&cluster, "meta restore finish").await;
     for key in DELETED {
-        until(|| names_unreadable(&cluster, key)).await;
+        eventually(|| names_unreadable(&cluster, key)).await;
         assert!(!names_unreadable(&cluster, "data/kept").await);
         let delete = cluster.client().delete_object().bucket(BUCKET).key(key);
-        until(|| async { delete.clone().send().await.is_ok() }).await;
-        until(|| async { !names_unreadable(&cluster, key).await }).await;
+        eventually(|| async { delete.clone().send().await.is_ok() }).await;
+        eventually(|| async { !names_unreadable(&cluster, key).await }).await;
     }
     assert!(get(&cluster.client(), BUCKET, "kept").await == body);
     cluster.stop().await;

@@ -3,12 +3,13 @@
 use std::process::{Output, Stdio};
 use std::sync::Arc;
 
+use enfilade_core::testing::eventually;
 use enfilade_remote::mock::{MockServer, error, response};
 use parking_lot::Mutex;
 use serde_json::Value;
 use tokio::process::Command;
 
-use crate::cluster::{Cluster, program, until};
+use crate::cluster::{Cluster, program};
 use crate::tier_conformance::SMALL;
 
 fn bench(flags: &str) -> Command {
@@ -57,7 +58,7 @@ async fn the_benchmark_reports_every_load_and_removes_only_its_bucket() {
     let mut command = bench(&format!("{endpoint} --size 20KiB --duration 1h"));
     let running = command.stdout(Stdio::null()).stderr(Stdio::piped());
     let running = running.spawn().unwrap();
-    until(|| async { buckets(&cluster).await.len() == 2 }).await;
+    eventually(|| async { buckets(&cluster).await.len() == 2 }).await;
     let pid = rustix::process::Pid::from_raw(running.id().unwrap() as i32).unwrap();
     rustix::process::kill_process(pid, rustix::process::Signal::INT).unwrap();
     assert_failed(&running.wait_with_output().await.unwrap(), "interrupted");

@@ -1,7 +1,5 @@
 //! A cluster of the real program, in a folder of its own.
 
-use std::fmt::Debug;
-use std::future::Future;
 use std::io::Write as _;
 use std::net::SocketAddr;
 use std::os::linux::net::SocketAddrExt as _;
@@ -9,11 +7,12 @@ use std::os::unix::net::{self as unix, UnixDatagram};
 use std::path::{Path, PathBuf};
 use std::process::{Output, Stdio};
 use std::sync::Once;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use aws_sdk_s3::Client;
 use aws_sdk_s3::config::retry::RetryConfig;
 use aws_sdk_s3::config::{BehaviorVersion, Config, Credentials, Region};
+use enfilade_core::testing::{eventually, until};
 use serde_json::Value;
 use tempfile::TempDir;
 use tokio::io::{AsyncBufReadExt as _, BufReader};
@@ -28,8 +27,6 @@ pub(crate) const PASSWORD: &str = "a-password-of-tests";
 /// For anything that a healthy machine does in a few seconds: a loaded one takes many times as
 /// long, and only what never comes true is to fail.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(240);
-
-const LOOK: Duration = Duration::from_millis(50);
 
 /// A cluster that runs, or did. Dropping it kills the parent; children end with it.
 pub(crate) struct Cluster {
@@ -181,7 +178,7 @@ impl Cluster {
             .unwrap();
         let pid = u32::try_from(enclosure["pid"].as_u64().unwrap()).unwrap();
         signal("-KILL", &[pid]).await;
-        until(|| async { !lives(pid) }).await;
+        eventually(|| async { !lives(pid) }).await;
     }
 
     /// Kills the parent and all enclosures at once.
@@ -195,7 +192,7 @@ impl Cluster {
         pids.push(self.parent_pid());
         signal("-KILL", &pids).await;
         self.abandon().await;
-        until(|| async { !pids.iter().any(|pid| lives(*pid)) }).await;
+        eventually(|| async { !pids.iter().any(|pid| lives(*pid)) }).await;
     }
 
     /// Forgets a parent that was killed.
@@ -222,15 +219,13 @@ impl Cluster {
 
     /// Waits until the status says `healthy` as expected.
     pub(crate) async fn await_health(&self, healthy: bool) {
-        let began = Instant::now();
-        loop {
+        until("the health is as expected", async || {
             let status = self.status().await;
-            if status["healthy"] == healthy {
-                return;
-            }
-            assert!(began.elapsed() < PATIENCE, "{}", status["reasons"]);
-            tokio::time::sleep(LOOK).await;
-        }
+            (status["healthy"] == healthy)
+                .then_some(())
+                .ok_or_else(|| status["reasons"].clone())
+        })
+        .await;
     }
 
     /// A client that tries each request once.
@@ -295,38 +290,6 @@ pub(crate) fn lives(pid: u32) -> bool {
             .and_then(|(_, rest)| rest.trim_start().chars().next());
         !matches!(state, Some('Z' | 'X') | None)
     })
-}
-
-/// Looks until a condition holds.
-#[track_caller]
-pub(crate) fn until<F: Future<Output = bool>>(
-    condition: impl Fn() -> F,
-) -> impl Future<Output = ()> {
-    let caller = std::panic::Location::caller();
-    async move {
-        let began = Instant::now();
-        while !condition().await {
-            assert!(
-                began.elapsed() < PATIENCE,
-                "it does not come true: {caller}"
-            );
-            tokio::time::sleep(LOOK).await;
-        }
-    }
-}
-
-/// Tries until it works, as clients do while leaders change.
-pub(crate) async fn eventually<T, E: Debug, F: Future<Output = Result<T, E>>>(
-    attempt: impl Fn() -> F,
-) -> T {
-    let began = Instant::now();
-    loop {
-        match attempt().await {
-            Ok(value) => return value,
-            Err(error) => assert!(began.elapsed() < PATIENCE, "{error:?}"),
-        }
-        tokio::time::sleep(LOOK).await;
-    }
 }
 
 /// Bytes that no other seed gives, and that do not compress.

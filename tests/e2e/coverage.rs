@@ -5,9 +5,10 @@ use std::fs::DirEntry;
 use std::path::Path;
 
 use aws_sdk_s3::Client;
+use enfilade_core::testing::eventually;
 use futures::future::join_all;
 
-use crate::cluster::{Cluster, bytes, until};
+use crate::cluster::{Cluster, bytes};
 use crate::objects::{get, put};
 
 const BUCKET: &str = "coverage";
@@ -19,7 +20,7 @@ pub(crate) async fn of_48_drives() {
     let mut cluster = Cluster::start(&["--drives", "8"]).await;
     let client = cluster.client();
     client.create_bucket().bucket(BUCKET).send().await.unwrap();
-    until(|| async { covered(&cluster).await == 48 }).await;
+    eventually(|| async { covered(&cluster).await == 48 }).await;
     let written = write(&cluster, &client, (6, 8)).await;
     assert!(written * 100 >= 48 * 80, "{written} of 48 drives");
     cluster.stop().await;
@@ -37,7 +38,7 @@ pub(crate) async fn of_added_enclosures() {
         let add = ["enclosure", "add", "--drives", "4"];
         cluster.admin(&add).await.unwrap();
     }
-    until(|| async { covered(&cluster).await == 36 }).await;
+    eventually(|| async { covered(&cluster).await == 36 }).await;
     let written = write(&cluster, &client, (9, 4)).await;
     assert!(written * 100 >= 36 * 80, "{written} of 36 drives");
     assert!(get(&client, BUCKET, "early").await == early);

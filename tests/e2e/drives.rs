@@ -2,9 +2,10 @@
 
 use std::path::PathBuf;
 
+use enfilade_core::testing::eventually;
 use serde_json::Value;
 
-use crate::cluster::{Cluster, until};
+use crate::cluster::Cluster;
 use crate::kept;
 
 /// `enfilade drive list`: the drive in a slot of an enclosure.
@@ -24,7 +25,7 @@ pub(crate) fn folder(cluster: &Cluster, enclosure: u64, slot: u64) -> PathBuf {
 
 /// Waits until the drive in a slot is that one, and in that state.
 pub(crate) async fn await_state(cluster: &Cluster, place: (u64, u64), id: &Value, state: &str) {
-    until(|| async {
+    eventually(|| async {
         let drive = drive_in(cluster, place.0, place.1).await;
         drive.is_some_and(|drive| drive["id"] == *id && drive["state"] == state)
     })
@@ -80,7 +81,7 @@ pub(crate) async fn are_moved_unplugged_and_replaced(flags: &[&str]) {
     kept.check(&client).await;
     // What was on it is rebuilt on others. What it had of dead blobs stays entered until they are
     // dropped everywhere.
-    until(|| async { cluster.status().await["missing"]["shards"] == 0 }).await;
+    eventually(|| async { cluster.status().await["missing"]["shards"] == 0 }).await;
     let given_up = cluster.admin(&["drive", "list"]).await.unwrap();
     let mut given_up = given_up.as_array().unwrap().iter();
     let given_up = given_up.find(|drive| drive["id"] == lost["id"]).unwrap();

@@ -2,10 +2,11 @@
 
 use std::path::{Path, PathBuf};
 
+use enfilade_core::testing::eventually;
 use serde_json::Value;
 use tokio::process::Command;
 
-use crate::cluster::{Cluster, bytes, eventually, files_in, until};
+use crate::cluster::{Cluster, bytes, files_in};
 use crate::drives::{await_state, drive_in, folder};
 use crate::losses::{self, Writer};
 use crate::{kept, refused};
@@ -115,7 +116,7 @@ async fn await_reason(cluster: &Cluster, words: &[&str]) {
 
 /// Waits until the status has a reason with all the words of one of these lists.
 async fn await_reason_of(cluster: &Cluster, lists: &[&[&str]]) {
-    until(|| async {
+    eventually(|| async {
         let reasons = reasons(cluster).await;
         let tells =
             |words: &&[&str], reason: &String| words.iter().all(|word| reason.contains(word));
@@ -155,7 +156,7 @@ async fn another_drive_in_its_place(cluster: &Cluster, stale: &Path) {
     std::fs::remove_dir_all(&place).unwrap();
     std::fs::rename(&aside, &place).unwrap();
     await_state(cluster, (3, 0), &lost["id"], "healthy").await;
-    until(|| async {
+    eventually(|| async {
         let shown = drive_in(cluster, 2, 1).await.unwrap();
         shown["twins"].as_array().unwrap().is_empty()
     })
@@ -255,7 +256,7 @@ async fn fill_restart_and_delete(flags: &[&str]) {
         listed.as_array().unwrap().clone()
     };
     let is_sealed = |volume: &Value| volume["state"] == "sealed";
-    until(|| async { volumes(&cluster).await.iter().all(is_sealed) }).await;
+    eventually(|| async { volumes(&cluster).await.iter().all(is_sealed) }).await;
     cluster.stop().await;
     cluster.up().await;
     let client = cluster.client();

@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use aws_sdk_s3::Client;
+use enfilade_core::testing::eventually;
 use serde_json::Value;
 
-use crate::cluster::{Cluster, bytes, run, until};
+use crate::cluster::{Cluster, bytes, run};
 use crate::drives::drive_in;
 use crate::objects::{get, put};
 
@@ -63,17 +64,17 @@ pub(crate) async fn and_shrinkage_and_repair(flags: &[&str]) {
     // Grows: the new enclosure gets its share, once it may, and then nothing moves any more.
     cluster.admin(&["rebalance", "cancel"]).await.unwrap();
     // The periodic planner may have started to rebalance the last writes.
-    until(|| async { moves(&cluster).await["under_way"] == serde_json::json!([]) }).await;
+    eventually(|| async { moves(&cluster).await["under_way"] == serde_json::json!([]) }).await;
     let before = total(&moves(&cluster).await);
     cluster
         .admin(&["enclosure", "add", "--drives", "4"])
         .await
         .unwrap();
-    until(|| async { number(&moves(&cluster).await, "backlog_bytes") > 0 }).await;
+    eventually(|| async { number(&moves(&cluster).await, "backlog_bytes") > 0 }).await;
     assert_eq!(total(&moves(&cluster).await), before, "moves are held");
     cluster.admin(&["rebalance", "resume"]).await.unwrap();
     watch(&cluster).await;
-    until(|| async { total(&moves(&cluster).await) > before }).await;
+    eventually(|| async { total(&moves(&cluster).await) > before }).await;
     settle(&cluster).await;
     assert!(shards_in(&cluster, 5).await > 0);
     check(&client, &objects).await;
@@ -85,7 +86,7 @@ pub(crate) async fn and_shrinkage_and_repair(flags: &[&str]) {
     let drained = cluster.admin(&["enclosure", "drain", "2"]).await.unwrap();
     assert_eq!(drained["plan"]["unplaced"], 0, "{drained}");
     assert_eq!(drained["plan"]["bytes"], planned["bytes"]);
-    until(|| async { shards_in(&cluster, 2).await == 0 }).await;
+    eventually(|| async { shards_in(&cluster, 2).await == 0 }).await;
     settle(&cluster).await;
     let (planned, moved) = (
         number(&planned, "bytes"),
@@ -108,7 +109,7 @@ pub(crate) async fn and_shrinkage_and_repair(flags: &[&str]) {
     check(&client, &objects).await;
     let drained = cluster.admin(&["drive", "drain", "--force", &id]).await;
     assert!(drained.is_ok(), "{drained:?}");
-    until(|| async { cluster.status().await["missing"]["shards"] == 0 }).await;
+    eventually(|| async { cluster.status().await["missing"]["shards"] == 0 }).await;
     assert!(number(&moves(&cluster).await, "rebuilt_bytes_total") > 0);
     check(&client, &objects).await;
 
@@ -159,7 +160,7 @@ async fn a_repair_that_lacks_drives_says_so_until_one_is_added() {
     assert!(status["reasons"].to_string().contains(cause), "{status}");
 
     cluster.admin(&["enclosure", "add"]).await.unwrap();
-    until(|| async { cluster.status().await["missing"]["shards"] == 0 }).await;
+    eventually(|| async { cluster.status().await["missing"]["shards"] == 0 }).await;
     watch(&cluster).await;
     assert!(get(&client, BUCKET, "object").await == body);
     cluster.stop().await;
@@ -196,13 +197,13 @@ async fn failure(cluster: &Cluster) {
         .admin(&["drive", "fail", "--force", &id])
         .await
         .unwrap();
-    until(|| async {
+    eventually(|| async {
         drive_in(cluster, 4, 0)
             .await
             .is_none_or(|drive| drive["shards"] == 0)
     })
     .await;
-    until(|| async { cluster.status().await["missing"]["shards"] == 0 }).await;
+    eventually(|| async { cluster.status().await["missing"]["shards"] == 0 }).await;
 }
 
 /// An enclosure is under maintenance until that is ended.
@@ -244,11 +245,11 @@ async fn removal(cluster: &mut Cluster, lost: &str) {
     let plan = cluster.admin(&["plan", "remove", "--enclosure", "5"]).await;
     assert!(says_why(&plan.unwrap()["refusals"].to_string()));
     cluster.admin(&["enclosure", "drain", "5"]).await.unwrap();
-    until(|| async { shards_in(cluster, 5).await == 0 }).await;
+    eventually(|| async { shards_in(cluster, 5).await == 0 }).await;
     settle(cluster).await;
     // Its metadata replicas leave by themselves, too.
     let remove = ["enclosure", "remove", "5"];
-    until(|| async { cluster.admin(&remove).await.is_ok() }).await;
+    eventually(|| async { cluster.admin(&remove).await.is_ok() }).await;
     let enclosures = cluster.status().await["enclosures"].clone();
     let mut enclosures = enclosures.as_array().unwrap().iter();
     assert!(enclosures.all(|one| one["id"] != 5));
@@ -288,7 +289,7 @@ async fn moves(cluster: &Cluster) -> Value {
 
 /// Waits until nothing is on its way, and nothing is to be.
 async fn settle(cluster: &Cluster) {
-    until(|| async {
+    eventually(|| async {
         let moves = moves(cluster).await;
         moves["under_way"].as_array().unwrap().is_empty() && moves["backlog_bytes"] == 0
     })

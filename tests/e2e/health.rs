@@ -2,11 +2,12 @@
 
 use std::net::SocketAddr;
 
+use enfilade_core::testing::eventually;
 use serde_json::Value;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
-use crate::cluster::{Cluster, bytes, eventually, run, until};
+use crate::cluster::{Cluster, bytes, run};
 use crate::drives::{await_state, drive_in, folder};
 use crate::objects::put;
 
@@ -24,7 +25,7 @@ async fn get(admin: SocketAddr, path: &str) -> String {
 
 /// Waits until the response to a GET contains `text`.
 async fn await_text(cluster: &Cluster, path: &str, text: &str) {
-    until(|| async { get(cluster.admin, path).await.contains(text) }).await;
+    eventually(|| async { get(cluster.admin, path).await.contains(text) }).await;
 }
 
 /// Whether `enfilade status` with these flags exits with 0.
@@ -46,11 +47,11 @@ async fn space_follows_writes_and_deletes_and_one_device_limits_durability() {
     for key in ["kept", "deleted"] {
         put(&client, "space", key, &bytes(1, 4 << 20)).await;
     }
-    until(|| async { space(&cluster.status().await, "used") >= 12 * MIB }).await;
+    eventually(|| async { space(&cluster.status().await, "used") >= 12 * MIB }).await;
     assert_eq!(space(&cluster.status().await, "reclaimable"), 0);
     let delete = client.delete_object().bucket("space").key("deleted");
     delete.send().await.unwrap();
-    until(|| async { space(&cluster.status().await, "reclaimable") == 6 * MIB }).await;
+    eventually(|| async { space(&cluster.status().await, "reclaimable") == 6 * MIB }).await;
     for list in ["drive", "enclosure"] {
         let listed = cluster.admin(&[list, "list"]).await.unwrap();
         assert_eq!(space(&listed[0], "reclaimable"), MIB, "{listed}");
@@ -77,7 +78,7 @@ async fn readiness_and_the_exit_status_follow_the_quorum() {
         "2+1",
     ];
     let mut cluster = Cluster::start(&flags).await;
-    until(|| succeeds(&cluster, &["--check"])).await;
+    eventually(|| succeeds(&cluster, &["--check"])).await;
     await_text(&cluster, "/health/ready", "200 OK").await;
 
     cluster.kill(3).await;
@@ -110,8 +111,8 @@ async fn a_drive_that_moved_and_was_removed_leaves_no_metrics() {
         .admin(&["enclosure", "drain", "2", "--force"])
         .await
         .unwrap();
-    until(|| async { cluster.admin(&["enclosure", "remove", "2"]).await.is_ok() }).await;
-    until(|| async {
+    eventually(|| async { cluster.admin(&["enclosure", "remove", "2"]).await.is_ok() }).await;
+    eventually(|| async {
         let metrics = get(cluster.admin, "/metrics").await;
         let states = metrics
             .lines()
@@ -154,8 +155,8 @@ async fn every_process_reports_its_version_and_commit() {
         let known = processes.filter(|one| one["version"] == version && one["commit"] == commit);
         Vec::from_iter(known.map(|one| one["enclosure"].as_u64()))
     };
-    until(|| async { reporting().await == [Some(1), Some(2), Some(3), Some(4), None] }).await;
+    eventually(|| async { reporting().await == [Some(1), Some(2), Some(3), Some(4), None] }).await;
     cluster.kill(4).await;
-    until(|| async { reporting().await == [Some(1), Some(2), Some(3), None] }).await;
+    eventually(|| async { reporting().await == [Some(1), Some(2), Some(3), None] }).await;
     cluster.stop().await;
 }

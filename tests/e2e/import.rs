@@ -2,9 +2,10 @@
 
 use aws_sdk_s3::Client;
 use aws_sdk_s3::types::{BucketVersioningStatus, VersioningConfiguration};
+use enfilade_core::testing::eventually;
 use serde_json::Value;
 
-use crate::cluster::{Cluster, PASSWORD, USER, bytes, eventually, program};
+use crate::cluster::{Cluster, PASSWORD, USER, bytes, program};
 
 /// Keys that a client library would normalise or mangle.
 const KEYS: [&str; 5] = ["a//b", "a/../c", "folder/", "q?x=1&y +%41", "ü/日本"];

@@ -4,8 +4,9 @@ use aws_sdk_s3::types::{
     BucketLifecycleConfiguration, ExpirationStatus, LifecycleExpiration, LifecycleRule,
     LifecycleRuleFilter,
 };
+use enfilade_core::testing::eventually;
 
-use crate::cluster::{Cluster, eventually, until};
+use crate::cluster::Cluster;
 use crate::objects::put;
 
 const BUCKET: &str = "logs";
@@ -60,7 +61,8 @@ async fn lifecycle_is_paused_across_a_crash_and_expires_objects_once_resumed() {
     assert_eq!(count().await, 3);
     let resumed = cluster.admin(&["job", "resume", "lifecycle"]).await;
     assert_eq!(resumed.unwrap()["state"], "running");
-    until(|| async { cluster.admin(&["job", "list"]).await.unwrap()[0]["objects"] == 2 }).await;
+    eventually(|| async { cluster.admin(&["job", "list"]).await.unwrap()[0]["objects"] == 2 })
+        .await;
     assert_eq!(count().await, 1);
     assert_eq!(day(&cluster, "1d").await, 86_400);
     let warnings = cluster.status().await["warnings"].to_string();

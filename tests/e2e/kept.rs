@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 
 use aws_sdk_s3::Client;
+use enfilade_core::testing::eventually;
 
-use crate::cluster::{bytes, eventually};
+use crate::cluster::bytes;
 use crate::objects::{get, put};
 
 const BUCKET: &str = "kept";

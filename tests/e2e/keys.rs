@@ -8,10 +8,11 @@ use aws_sdk_s3::Client;
 use aws_sdk_s3::types::ServerSideEncryption;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use enfilade_core::testing::eventually;
 use serde_json::Value;
 use tokio::process::Child;
 
-use crate::cluster::{Cluster, PASSWORD, bytes, client, eventually, program, run, until};
+use crate::cluster::{Cluster, PASSWORD, bytes, client, program, run};
 use crate::objects::{get, put};
 use crate::{answer, refused};
 
@@ -279,7 +280,7 @@ async fn data_outlives_the_enclosure_that_created_the_keyring() {
     cluster.up().await;
     check(&alice(&cluster), &[1]).await;
     cluster.admin(&["enclosure", "add"]).await.unwrap();
-    until(|| async {
+    eventually(|| async {
         let status = keyring(&cluster).await;
         let keys = status["keys"].as_array().unwrap();
         keys.len() > 1
@@ -327,7 +328,7 @@ async fn a_copied_folder_restored_from_before_a_rotation_keeps_every_key() {
     assert!(restored.status.success(), "{restored:?}");
     copy.up().await;
     check(&alice(&copy), &[1]).await;
-    until(|| async { keyring(&copy).await["active"] == rotated["active"] }).await;
+    eventually(|| async { keyring(&copy).await["active"] == rotated["active"] }).await;
     assert_eq!(keyring(&copy).await["keys"].as_array().unwrap().len(), 2);
     copy.stop().await;
 }

@@ -5,9 +5,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use aws_sdk_s3::Client;
 use aws_sdk_s3::primitives::ByteStream;
+use enfilade_core::testing::eventually;
 use tokio::task::JoinHandle;
 
-use crate::cluster::{Cluster, bytes, eventually, until};
+use crate::cluster::{Cluster, bytes};
 use crate::kept;
 use crate::objects::get;
 
@@ -99,7 +100,7 @@ pub(crate) async fn await_volume_on(cluster: &Cluster, enclosure: u64) {
             .unwrap();
         found["shards"].as_u64().unwrap() > 0
     };
-    until(has).await;
+    eventually(has).await;
 }
 
 /// Writes one object after another, and counts those that were acked.

@@ -6,11 +6,12 @@ use std::path::PathBuf;
 
 use aws_sdk_s3::Client;
 use aws_sdk_s3::types::ServerSideEncryption;
+use enfilade_core::testing::eventually;
 use serde_json::Value;
 use tempfile::TempDir;
 use tokio::process::Child;
 
-use crate::cluster::{PASSWORD, USER, client, program, run, until};
+use crate::cluster::{PASSWORD, USER, client, program, run};
 
 /// The replicas are nodes 1 to 3; node 4 is given its number.
 const NODES: [usize; 4] = [1, 2, 3, 4];
@@ -92,7 +93,7 @@ impl Site {
 
     /// Waits until the cluster is healthy with four enclosures, and serves the object.
     async fn await_whole(&self, object: Option<&[u8]>) {
-        until(|| async {
+        eventually(|| async {
             let status = self.status().await;
             status["healthy"] == true && status["enclosures"].as_array().unwrap().len() == 4
         })
@@ -105,7 +106,7 @@ impl Site {
                     .key("k")
                     .send()
             };
-            until(|| async { get().await.is_ok() }).await;
+            eventually(|| async { get().await.is_ok() }).await;
             let body = get().await.unwrap().body.collect().await.unwrap();
             assert_eq!(Some(&body.to_vec()[..]), object);
         }
@@ -131,7 +132,7 @@ async fn nodes_keep_distinct_numbers_and_survive_lost_metadata_and_new_addresses
         assert!(added.status.success(), "{added:?}");
         site.start(node, 1);
     }
-    until(|| site.init(3)).await;
+    eventually(|| site.init(3)).await;
     site.await_whole(None).await;
     let object = vec![7; 300_000];
     let s3 = site.client(4);
@@ -143,7 +144,7 @@ async fn nodes_keep_distinct_numbers_and_survive_lost_metadata_and_new_addresses
             .key("k")
             .server_side_encryption(ServerSideEncryption::Aes256)
     };
-    until(|| async { put().body(object.clone().into()).send().await.is_ok() }).await;
+    eventually(|| async { put().body(object.clone().into()).send().await.is_ok() }).await;
 
     // A second claimant is refused: a new node, and one with a copied identity.
     for number in [1, 2, 4] {

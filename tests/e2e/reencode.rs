@@ -1,6 +1,8 @@
 //! `bucket set --class` through the command line, across a restart.
 
-use crate::cluster::{Cluster, bytes, eventually, run};
+use enfilade_core::testing::eventually;
+
+use crate::cluster::{Cluster, bytes, run};
 use crate::objects::{get, put};
 
 const BUCKET: &str = "films";

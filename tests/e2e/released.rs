@@ -9,11 +9,12 @@ use aws_sdk_s3::types::{
     CompletedMultipartUpload, CompletedPart, ServerSideEncryption, Tag, Tagging,
 };
 use enfilade_cluster::api::level::Level;
+use enfilade_core::testing::eventually;
 use md5::{Digest as _, Md5};
 use serde::Deserialize;
 use tempfile::TempDir;
 
-use crate::cluster::{Cluster, PASSWORD, bytes, client, eventually, run};
+use crate::cluster::{Cluster, PASSWORD, bytes, client, run};
 use crate::refused;
 
 /// The writes that the release acknowledged.

@@ -2,11 +2,12 @@
 
 use std::fs;
 
+use enfilade_core::testing::eventually;
 use enfilade_remote::MARKER;
 use enfilade_remote::mock::{MockServer, error};
 use serde_json::{Value, json};
 
-use crate::cluster::{Cluster, PASSWORD, USER, eventually, files_in, until};
+use crate::cluster::{Cluster, PASSWORD, USER, files_in};
 use crate::refused;
 use crate::tier_conformance::SMALL;
 
@@ -148,7 +149,7 @@ async fn a_folder_without_its_marker_is_down_until_it_returns() {
         "down"
     );
     let warnings = async || cluster.status().await["warnings"].to_string();
-    until(|| async { warnings().await.contains("tier COLD is failing") }).await;
+    eventually(|| async { warnings().await.contains("tier COLD is failing") }).await;
     refuse(&cluster, "tier claim COLD", "is missing").await;
     refuse(
         &cluster,
@@ -194,7 +195,7 @@ async fn only_the_owner_of_a_tier_writes_to_it() {
             Err(error) => return assert!(error.contains("tier claim"), "{error}"),
         };
         let show = async || run(cluster, &format!("job show {job}")).await;
-        until(|| async { format!("{:?}", show().await).contains("tier claim") }).await;
+        eventually(|| async { format!("{:?}", show().await).contains("tier claim") }).await;
         drop(run(cluster, &format!("job cancel {job}")).await);
         assert_eq!(files_in(&folder.path().join("objects")), 0);
     };
@@ -204,7 +205,7 @@ async fn only_the_owner_of_a_tier_writes_to_it() {
     // must have seen the new owner.
     let metrics = format!("http://{}/metrics", first.admin);
     let http = enfilade_crypto::tls::http::HttpsClient::new(None).unwrap();
-    until(|| async {
+    eventually(|| async {
         let request = http::Request::get(&metrics)
             .body(Default::default())
             .unwrap();

@@ -1,8 +1,9 @@
 //! Metadata replicas: an enclosure that held some is lost for good, others follow.
 
+use enfilade_core::testing::eventually;
 use serde_json::Value;
 
-use crate::cluster::{Cluster, bytes, eventually, until};
+use crate::cluster::{Cluster, bytes};
 use crate::objects::{get, put};
 
 const BUCKET: &str = "replicas";
@@ -47,7 +48,7 @@ pub(crate) async fn are_replaced_grow_and_move() {
     for number in 0..50 {
         put(&client, BUCKET, &key(number), &bytes(number, LEN)).await;
     }
-    until(|| settled(&cluster, 3, &[])).await;
+    eventually(|| settled(&cluster, 3, &[])).await;
     let list = cluster.admin(&["partition", "list"]).await.unwrap();
     assert_eq!(list[1]["objects"], 50, "{list}");
 
@@ -56,12 +57,12 @@ pub(crate) async fn are_replaced_grow_and_move() {
     let gone = [lost];
     cluster.kill(lost).await;
     let id = lost.to_string();
-    until(|| async {
+    eventually(|| async {
         let out = cluster.admin(&["enclosure", "out", &id]).await;
         out.is_ok()
     })
     .await;
-    until(|| settled(&cluster, 3, &gone)).await;
+    eventually(|| settled(&cluster, 3, &gone)).await;
     let more = (1..=4).find(|id| *id != lost).unwrap();
     cluster.kill(more).await;
     let write = || async {
@@ -81,11 +82,11 @@ pub(crate) async fn are_replaced_grow_and_move() {
         .admin(&["enclosure", "start", &more.to_string()])
         .await
         .unwrap();
-    until(|| settled(&cluster, 3, &gone)).await;
+    eventually(|| settled(&cluster, 3, &gone)).await;
 
     // What was given up comes back empty-handed, and disturbs nobody.
     cluster.admin(&["enclosure", "start", &id]).await.unwrap();
-    until(|| settled(&cluster, 3, &gone)).await;
+    eventually(|| settled(&cluster, 3, &gone)).await;
 
     // An enclosure that is added takes a replica over by command.
     cluster.admin(&["enclosure", "add"]).await.unwrap();
@@ -94,7 +95,7 @@ pub(crate) async fn are_replaced_grow_and_move() {
         .admin(&["partition", "move", group, "--from", &from, "--to", "5"])
         .await
         .unwrap();
-    until(|| async {
+    eventually(|| async {
         let list = cluster.admin(&["partition", "list"]).await.unwrap();
         let voters = ids(&list[1]["voters"]);
         voters.contains(&5) && !voters.contains(&more) && ids(&list[1]["moving_to"]).is_empty()

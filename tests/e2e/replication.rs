@@ -4,9 +4,10 @@
 mod procedures;
 
 use aws_sdk_s3::primitives::ByteStream;
+use enfilade_core::testing::eventually;
 use serde_json::Value;
 
-use crate::cluster::{Cluster, PASSWORD, USER, bytes, eventually, program, until};
+use crate::cluster::{Cluster, PASSWORD, USER, bytes, program};
 
 async fn admin(cluster: &Cluster, line: &str) -> Result<Value, String> {
     cluster.admin(&line.split(' ').collect::<Vec<_>>()).await
@@ -69,7 +70,7 @@ async fn a_backlog_survives_crashes_and_a_backfill_adds_older_objects() {
     there.up().await;
     let moved = format!("remote update DR --endpoint http://{}", there.s3);
     eventually(|| admin(&here, &moved)).await;
-    until(|| async { destination().await["backlog"] == 0 }).await;
+    eventually(|| async { destination().await["backlog"] == 0 }).await;
     let dry_run = admin(&here, "replication backfill photos --dry-run").await;
     assert_eq!(dry_run.unwrap()["objects"], 1);
     admin(&here, "replication backfill photos --wait")

@@ -5,9 +5,10 @@ use std::path::{Path, PathBuf};
 
 use aws_sdk_s3::Client;
 use aws_sdk_s3::primitives::ByteStream;
+use enfilade_core::testing::eventually;
 use serde_json::Value;
 
-use crate::cluster::{Cluster, bytes, eventually, run, until};
+use crate::cluster::{Cluster, bytes, run};
 use crate::drives::drive_in;
 use crate::objects::{get, put};
 use crate::{answer, refused};
@@ -74,11 +75,11 @@ pub(crate) async fn loses_nothing_that_is_on_drives(flags: &[&str]) {
     let emptied = drive_in(&cluster, 1, slot).await.unwrap();
     let drive = emptied["id"].as_str().unwrap();
     cluster.admin(&["drive", "drain", drive]).await.unwrap();
-    until(|| async { shards(&drive_in(&cluster, 1, slot).await.unwrap()) == 0 }).await;
+    eventually(|| async { shards(&drive_in(&cluster, 1, slot).await.unwrap()) == 0 }).await;
     let at = format!("{BUCKET}/kept/5");
     let split = ["partition", "split", "1", "--at", &at];
     cluster.admin(&split).await.unwrap();
-    until(|| async {
+    eventually(|| async {
         let groups = cluster.admin(&["partition", "list"]).await.unwrap();
         groups.as_array().unwrap().len() == 3
     })
@@ -150,7 +151,7 @@ pub(crate) async fn loses_nothing_that_is_on_drives(flags: &[&str]) {
 
 /// Waits until all drives have told what they hold.
 pub(crate) async fn until_told(cluster: &Cluster) {
-    until(|| async {
+    eventually(|| async {
         let told = cluster.admin(&["meta", "restore", "status"]).await.unwrap();
         assert_eq!(told["state"], "recovering");
         told["drives_told"] == told["drives"]
@@ -237,7 +238,7 @@ pub(crate) async fn scheduled(data: &Path) -> Vec<PathBuf> {
 async fn await_new_backups(cluster: &Cluster) {
     let now = std::time::UNIX_EPOCH.elapsed().unwrap().as_millis();
     let name = format!("backup-{now}");
-    until(|| async {
+    eventually(|| async {
         let all = scheduled(&cluster.data()).await;
         let new = all.iter().filter(|one| *one.file_name().unwrap() > *name);
         let shelves: BTreeSet<_> = new.map(|one| one.ancestors().nth(3)).collect();
@@ -249,7 +250,7 @@ async fn await_new_backups(cluster: &Cluster) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn processes_take_backups_on_m_plus_one_enclosures_by_default() {
     let mut cluster = Cluster::start(&[&SMALL[..], &["--processes"]].concat()).await;
-    until(|| async {
+    eventually(|| async {
         let status = cluster.status().await;
         status["backups"]["enclosures"] == serde_json::json!([1, 2])
     })
@@ -279,7 +280,7 @@ async fn a_corrupt_lone_store_is_restored_with_the_command_in_its_error() {
     })
     .await;
     await_new_backups(&cluster).await;
-    until(|| async { !oldest.exists() }).await;
+    eventually(|| async { !oldest.exists() }).await;
     cluster.stop().await;
 
     let any = "127.0.0.1:0";
@@ -316,7 +317,7 @@ async fn a_corrupt_lone_store_is_restored_with_the_command_in_its_error() {
     assert!(backups.iter().all(|backup| backup.exists()), "kept a week");
     let discard = ["meta", "restore", "finish", "--discard-newer"];
     cluster.admin(&discard).await.unwrap();
-    until(|| async { cluster.status().await["recovery"]["state"] == "none" }).await;
+    eventually(|| async { cluster.status().await["recovery"]["state"] == "none" }).await;
     cluster.stop().await;
 }
 

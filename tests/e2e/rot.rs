@@ -6,10 +6,11 @@ use std::net::SocketAddr;
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
+use enfilade_core::testing::eventually;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
-use crate::cluster::{Cluster, bytes, until};
+use crate::cluster::{Cluster, bytes};
 use crate::objects::{get, put};
 
 const REBUILT: &str = "enfilade_storage_node_rebuilt_fragments_total";
@@ -36,7 +37,7 @@ pub(crate) async fn is_repaired_under_a_running_cluster() {
         assert!(get(&client, "rot", "object").await == body);
         if member < 4 {
             assert!(metric(cluster.admin, DEGRADED).await > degraded, "{member}");
-            until(|| async { metric(cluster.admin, REBUILT).await > rebuilt }).await;
+            eventually(|| async { metric(cluster.admin, REBUILT).await > rebuilt }).await;
             cluster.await_health(true).await;
         }
     }
@@ -51,7 +52,7 @@ pub(crate) async fn is_repaired_under_a_running_cluster() {
     // A whole log goes: nobody needs to read it for that to be noticed.
     let rebuilt = metric(cluster.admin, REBUILT).await;
     std::fs::remove_file(&logs[5]).unwrap();
-    until(|| async { metric(cluster.admin, REBUILT).await > rebuilt + 10 }).await;
+    eventually(|| async { metric(cluster.admin, REBUILT).await > rebuilt + 10 }).await;
     cluster.await_health(true).await;
     assert!(logs[5].exists());
 

@@ -3,10 +3,11 @@
 use aws_sdk_s3::Client;
 use aws_sdk_s3::error::ProvideErrorMetadata as _;
 use aws_sdk_s3::types::{BucketVersioningStatus, RestoreRequest, VersioningConfiguration};
+use enfilade_core::testing::{eventually, until};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::cluster::{Cluster, PATIENCE, bytes, eventually, until};
+use crate::cluster::{Cluster, bytes};
 use crate::{answer, refused};
 
 const BUCKET: &str = "ruled";
@@ -131,7 +132,7 @@ async fn required_copies_are_made_for_old_and_new_versions_and_never_dropped() {
     let missing = site.locate("safe/b").await["missing"].clone();
     assert!(missing.as_array().unwrap().contains(&json!("SITE2")));
     std::fs::rename(&away, &folder).unwrap();
-    until(|| async { site.places("safe/b").await == all }).await;
+    eventually(|| async { site.places("safe/b").await == all }).await;
 
     site.run("tier migrate ruled --to AWS --wait").await;
     assert_eq!(site.places("other").await, ["AWS"]);
@@ -156,8 +157,8 @@ async fn data_migrates_by_age_and_idleness_and_returns_when_read_pinned_or_resto
     site.run("tier rule set ruled/idle/ --idle 2d").await;
     site.run("tier rule set ruled --after 2d --min-size 1KiB")
         .await;
-    until(|| async { site.state("aged/a").await == "migrated" }).await;
-    until(|| async { site.state("idle/a").await == "migrated" }).await;
+    eventually(|| async { site.state("aged/a").await == "migrated" }).await;
+    eventually(|| async { site.state("idle/a").await == "migrated" }).await;
     for key in ["aged/kept/a", "aged/tiny", "young/a"] {
         assert_eq!(site.state(key).await, "resident", "{key}");
     }
@@ -165,7 +166,7 @@ async fn data_migrates_by_age_and_idleness_and_returns_when_read_pinned_or_resto
     site.run("tier rule set ruled/idle/ --idle 9999d --recall-on-read")
         .await;
     site.check("aged/a", &body).await;
-    until(|| async {
+    eventually(|| async {
         site.check("idle/a", &body).await;
         site.state("idle/a").await == "premigrated"
     })
@@ -176,7 +177,7 @@ async fn data_migrates_by_age_and_idleness_and_returns_when_read_pinned_or_resto
     let restore = site.client.restore_object().bucket(BUCKET).key("aged/a");
     let days = RestoreRequest::builder().days(1).build();
     restore.restore_request(days).send().await.unwrap();
-    until(|| async { site.state("aged/a").await == "migrated" }).await;
+    eventually(|| async { site.state("aged/a").await == "migrated" }).await;
 
     assert_eq!(
         site.counts("tier pin ruled/aged/ --dry-run").await,
@@ -186,7 +187,7 @@ async fn data_migrates_by_age_and_idleness_and_returns_when_read_pinned_or_resto
     assert_eq!(site.places("aged/a").await, ["COLD", "local"]);
     site.check("aged/a", &body).await;
     site.run("tier unpin ruled/aged/").await;
-    until(|| async { site.state("aged/a").await == "migrated" }).await;
+    eventually(|| async { site.state("aged/a").await == "migrated" }).await;
     assert_eq!(site.state("aged/kept/a").await, "resident");
 }
 
@@ -245,7 +246,7 @@ async fn a_cluster_written_past_its_capacity_spills_its_coldest_data_and_stays_w
         site.put(&key(number), bytes(number, MIB)).await;
     }
     let preview = "tier watermarks --high 5 --low 3 --to COLD --dry-run";
-    until(|| async { site.counts(preview).await == (14, 14 * MIB) }).await;
+    eventually(|| async { site.counts(preview).await == (14, 14 * MIB) }).await;
     assert_eq!(site.state(&key(1)).await, "resident");
     site.run("tier watermarks --high 50 --low 30 --to COLD")
         .await;
@@ -253,12 +254,12 @@ async fn a_cluster_written_past_its_capacity_spills_its_coldest_data_and_stays_w
     // The writer never pauses, and like any SDK it repeats a request only after a 503.
     let last = TINY_CAPACITY_MIB * 5 / 4;
     for number in 21..=last {
-        let began = std::time::Instant::now();
         let put = || site.client.put_object().bucket(BUCKET).key(key(number));
-        while let Err(error) = put().body(bytes(number, MIB).into()).send().await {
-            assert_eq!(error.code(), Some("SlowDown"), "{error:?}");
-            assert!(began.elapsed() < PATIENCE, "no space was freed");
-        }
+        until("space is freed", async || {
+            let sent = put().body(bytes(number, MIB).into()).send().await;
+            sent.inspect_err(|error| assert_eq!(error.code(), Some("SlowDown"), "{error:?}"))
+        })
+        .await;
     }
     assert_eq!(site.state(&key(1)).await, "migrated");
     // The low watermark leaves room for 76 MiB, so the newest objects have no reason to spill.
@@ -327,7 +328,7 @@ async fn a_rule_moves_objects_to_a_storage_class_and_a_read_brings_them_back() {
         .run(&format!("{rule} --idle 1d --recall-on-read"))
         .await;
     assert_eq!(set["rules"][0]["to"], "SLOW");
-    until(|| async {
+    eventually(|| async {
         site.check("key", &bytes(1, SMALL)).await;
         has_profile("4+2").await
     })

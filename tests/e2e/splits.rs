@@ -5,9 +5,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use aws_sdk_s3::Client;
+use enfilade_core::testing::eventually;
 use tokio::task::JoinHandle;
 
-use crate::cluster::{Cluster, bytes, until};
+use crate::cluster::{Cluster, bytes};
 use crate::objects::{get, put};
 
 const BUCKET: &str = "splits";
@@ -82,7 +83,7 @@ pub(crate) async fn go_unnoticed_by_clients() {
     client.create_bucket().bucket(BUCKET).send().await.unwrap();
     let stop = Arc::new(AtomicBool::new(false));
     let writers = [0, 1].map(|writer| write(client.clone(), writer, &stop));
-    until(|| async { keys(&client).await.len() > 20 }).await;
+    eventually(|| async { keys(&client).await.len() > 20 }).await;
 
     // At a key, in the middle of what there is, and the new one again.
     let at = format!("{BUCKET}/50");
@@ -90,14 +91,14 @@ pub(crate) async fn go_unnoticed_by_clients() {
         .admin(&["partition", "split", "1", "--at", &at])
         .await;
     assert_eq!(begun.unwrap()["child"], 2);
-    until(|| async { partitions(&cluster).await.len() == 2 }).await;
+    eventually(|| async { partitions(&cluster).await.len() == 2 }).await;
     for (partition, count) in [("1", 3), ("2", 4)] {
         let split = || async {
             let begun = cluster.admin(&["partition", "split", partition]).await;
             begun.is_ok()
         };
-        until(split).await;
-        until(|| async { partitions(&cluster).await.len() == count }).await;
+        eventually(split).await;
+        eventually(|| async { partitions(&cluster).await.len() == count }).await;
     }
     assert_eq!(partitions(&cluster).await[2].0, at);
     stop.store(true, Ordering::Relaxed);

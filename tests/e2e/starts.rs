@@ -4,12 +4,12 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::process::{Output, Stdio};
 
+use enfilade_core::testing::eventually;
 use serde_json::Value;
 use tokio::process::Child;
 
 use crate::cluster::{
-    Cluster, PASSWORD, USER, bytes, client, eventually, files_in, lives, program, run, signal,
-    until,
+    Cluster, PASSWORD, USER, bytes, client, files_in, lives, program, run, signal,
 };
 use crate::objects::{get, put};
 
@@ -102,14 +102,14 @@ pub(crate) async fn are_exclusive() {
         .open(format!("/proc/{held}/fd/0"))
         .unwrap();
     kill("-KILL", cluster.parent_pid());
-    until(|| async { !others.iter().any(|pid| lives(*pid)) }).await;
+    eventually(|| async { !others.iter().any(|pid| lives(*pid)) }).await;
     let survivor = complaint(&up(text, &[]).await);
     assert!(
         survivor.contains("still running") && survivor.contains(&held.to_string()),
         "{survivor}"
     );
     drop(input);
-    until(|| async { !lives(held) }).await;
+    eventually(|| async { !lives(held) }).await;
     cluster.abandon().await;
     cluster.up().await;
     cluster.await_health(true).await;

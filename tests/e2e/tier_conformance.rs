@@ -11,6 +11,7 @@ use aws_sdk_s3::types::{
     VersioningConfiguration,
 };
 use bytes::Bytes;
+use enfilade_core::testing::eventually;
 use enfilade_remote::RemoteError::{Changed, NotFound, Unavailable};
 use enfilade_remote::mock::MockServer;
 use enfilade_remote::s3::S3Client;
@@ -21,7 +22,7 @@ use jsonwebtoken::{Algorithm, DecodingKey, Validation};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::cluster::{Cluster, PASSWORD, USER, bytes, until};
+use crate::cluster::{Cluster, PASSWORD, USER, bytes};
 use crate::refused;
 
 /// The variable that holds a [`Target`] as JSON, to test instead of a folder.
@@ -413,6 +414,6 @@ async fn a_cluster_moves_checks_and_recovers_objects(target: &Target) {
 
     let recall = ["tier", "recall", "data", "--drop-remote", "--wait"];
     assert_eq!(heir.admin(&recall).await.unwrap()["objects"], written.len());
-    until(|| async { names(&tier, "objects", None).await.is_empty() }).await;
+    eventually(|| async { names(&tier, "objects", None).await.is_empty() }).await;
     check_objects(&heir.client(), &written, None).await;
 }

@@ -5,8 +5,9 @@ use std::path::Path;
 
 use aws_sdk_s3::primitives::ByteStream;
 use aws_sdk_s3::types::ObjectLockLegalHoldStatus;
+use enfilade_core::testing::eventually;
 
-use crate::cluster::{Cluster, bytes, files_in, until};
+use crate::cluster::{Cluster, bytes, files_in};
 
 /// Larger than a chunk on the tier.
 const LEN: usize = 20 << 20;
@@ -101,7 +102,7 @@ async fn objects_move_to_a_folder_and_back_across_a_restart() {
     let download = get.send().await.unwrap();
     let recall = ["tier", "recall", "data", "--drop-remote", "--wait"];
     assert_eq!(cluster.admin(&recall).await.unwrap()["objects"], 2);
-    until(|| async { objects_on(tier.path()) == 0 }).await;
+    eventually(|| async { objects_on(tier.path()) == 0 }).await;
     assert!(download.body.collect().await.unwrap().to_vec() == objects[0].1);
     check(None).await;
     cluster.stop().await;
@@ -134,7 +135,7 @@ async fn a_locked_version_spills_only_if_allowed_and_is_a_warning_once_that_is_w
     admin("tier allow COLD --locked=false").await;
     assert_eq!(admin("tier allow COLD").await["locked"], false);
     let warns = async || cluster.status().await["warnings"].to_string();
-    until(|| async { warns().await.contains("legal hold") }).await;
+    eventually(|| async { warns().await.contains("legal hold") }).await;
     cluster.await_health(true).await;
     cluster.stop().await;
 }

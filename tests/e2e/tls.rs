@@ -14,6 +14,7 @@ use enfilade_cluster::api::restore::FIRST_LIFE;
 use enfilade_cluster::client::{ClientSettings, remote};
 use enfilade_cluster::env::Env;
 use enfilade_cluster::wire::{Identity, Peers, dial_tcp};
+use enfilade_core::testing::eventually;
 use enfilade_crypto::tls::http::{HttpError, HttpsClient};
 use enfilade_crypto::tls::peer::{Mode, PeerTls};
 use enfilade_placement::EnclosureId;
@@ -21,7 +22,7 @@ use http::{Request, Response};
 use http_body_util::Full;
 use serde_json::{Value, json};
 
-use crate::cluster::{Cluster, PASSWORD, USER, bytes, client, eventually, program, run, until};
+use crate::cluster::{Cluster, PASSWORD, USER, bytes, client, program, run};
 
 /// Writes a self-signed certificate and its key; returns their paths.
 fn certificate(folder: &Path, name: &str) -> [String; 2] {
@@ -136,7 +137,7 @@ async fn a_cluster_that_requires_tls_from_the_start_refuses_all_plaintext() {
             .admin(&["cluster", "tls", command, "--data", &data])
             .await
     };
-    until(|| async { is_settled(&tls("status").await.unwrap(), "required") }).await;
+    eventually(|| async { is_settled(&tls("status").await.unwrap(), "required") }).await;
     let error = tls("disable").await.unwrap_err();
     assert!(error.contains("tls.required"), "{error}");
     cluster.stop().await;
@@ -293,11 +294,11 @@ async fn mutual_tls_is_enabled_and_the_token_rotated_without_a_failed_request() 
         let status = cluster.admin(&["cluster", "tls", "status"]).await;
         status.unwrap_or_default()
     };
-    until(|| async { status(&cluster).await["waiting_for"] == json!(["enclosure 4"]) }).await;
+    eventually(|| async { status(&cluster).await["waiting_for"] == json!(["enclosure 4"]) }).await;
     rotate.unwrap().kill().await.unwrap();
     cluster.stop().await;
     cluster.up().await;
-    until(|| async { is_settled(&status(&cluster).await, "required") }).await;
+    eventually(|| async { is_settled(&status(&cluster).await, "required") }).await;
     let third = token(&cluster, &[]).await;
     assert_ne!(third, second);
     let file = std::fs::read_to_string(cluster.data().join("token")).unwrap();

@@ -1,8 +1,9 @@
 //! Users, keys and policies, from the command line to S3.
 
+use enfilade_core::testing::eventually;
 use serde_json::{Value, json};
 
-use crate::cluster::{Cluster, client, eventually, program, until};
+use crate::cluster::{Cluster, client, program};
 
 async fn admin(cluster: &Cluster, line: &str) -> Value {
     cluster
@@ -35,7 +36,7 @@ async fn a_user_gains_and_loses_access_through_groups_policies_and_keys() {
     admin(&cluster, "group add staff").await;
     admin(&cluster, "group add-user staff alice").await;
     admin(&cluster, "policy attach readwrite --group staff").await;
-    until(|| writes("alice-key", "alice-secret")).await;
+    eventually(|| writes("alice-key", "alice-secret")).await;
     assert_eq!(
         admin(&cluster, explain).await["statement"]["policy"],
         "readwrite"
@@ -74,9 +75,9 @@ async fn a_user_gains_and_loses_access_through_groups_policies_and_keys() {
         new["access_key"].as_str().unwrap(),
         new["secret_key"].as_str().unwrap(),
     );
-    until(|| writes(key, secret)).await;
+    eventually(|| writes(key, secret)).await;
     assert!(!writes("alice-key", "alice-secret").await && !lists_users().await);
     admin(&cluster, "user remove alice").await;
-    until(|| async { !writes(key, secret).await }).await;
+    eventually(|| async { !writes(key, secret).await }).await;
     cluster.stop().await;
 }

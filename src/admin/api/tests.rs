@@ -15,6 +15,7 @@ use async_trait::async_trait;
 use base64::Engine as _;
 use bytes::Bytes;
 use enfilade_core::env::Env;
+use enfilade_core::testing::pace;
 use enfilade_host::credentials::{RootCredentials, Token};
 use enfilade_host::settings::access::AdminAccess;
 use enfilade_host::transport::Transport;
@@ -150,7 +151,7 @@ async fn as_root(admin: &Arc<Admin>, line: &str, body: &str) -> Received {
     send(admin, Some(&admin.credentials), &line, body).await
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn health_and_metrics_need_no_credentials() {
     let admin = starting();
     for (line, status, text) in [
@@ -170,7 +171,7 @@ async fn health_and_metrics_need_no_credentials() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn authentication_comes_before_routing() {
     let (admin, wrong) = (starting(), RootCredentials::generate(&Env::real()));
     for line in [
@@ -200,7 +201,7 @@ async fn authentication_comes_before_routing() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_cluster_token_opens_only_internal_routes() {
     let admin = starting();
     for (line, status) in [
@@ -214,7 +215,7 @@ async fn the_cluster_token_opens_only_internal_routes() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn errors_are_json_and_keep_their_status_codes() {
     let admin = with_enclosures();
     for (line, status) in [
@@ -242,7 +243,7 @@ async fn errors_are_json_and_keep_their_status_codes() {
     assert_eq!(failed.json()["error"], "spawn failed: cause");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn bodies_default_when_empty_need_no_content_type_and_are_limited() {
     let (admin, line) = (with_enclosures(), "POST enclosures/7/stop");
     let empty = as_root(&admin, line, "").await.json();
@@ -259,7 +260,7 @@ async fn bodies_default_when_empty_need_no_content_type_and_are_limited() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn every_cluster_route_is_unavailable_while_the_process_starts() {
     let admin = starting();
     let reads = "topology enclosures drives moves settings volumes buckets buckets/b/usage groups \
@@ -285,8 +286,9 @@ async fn every_cluster_route_is_unavailable_while_the_process_starts() {
     assert_eq!(status.json()["healthy"], false);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_client_reaches_the_router_through_the_server() {
+    pace();
     let admin = starting();
     let listener = bind("the admin API", ([127, 0, 0, 1], 0).into())
         .await

@@ -154,34 +154,12 @@ fn digest(text: &str) -> [u8; 32] {
 
 #[cfg(test)]
 mod tests {
-    use enfilade_core::env::Clock;
     use enfilade_iam::Caller;
 
     use super::*;
 
-    #[derive(Default)]
-    struct ManualClock(Mutex<Duration>);
-
-    #[async_trait::async_trait]
-    impl Clock for ManualClock {
-        fn now(&self) -> Duration {
-            *self.0.lock()
-        }
-
-        fn wall_ms(&self) -> u64 {
-            0
-        }
-
-        async fn sleep(&self, time: Duration) {
-            *self.0.lock() += time;
-        }
-    }
-
     fn sessions() -> Sessions {
-        Sessions::new(Env {
-            clock: Arc::new(ManualClock::default()),
-            ..Env::real()
-        })
+        Sessions::new(Env::seeded(1))
     }
 
     fn log_in(sessions: &Sessions) -> String {
@@ -192,7 +170,7 @@ mod tests {
         sessions.open("key".to_owned(), None, &credential).0
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_session_expires_and_its_memory_is_freed() {
         let (sessions, second) = (sessions(), Duration::from_secs(1));
         let id = log_in(&sessions);
@@ -212,7 +190,7 @@ mod tests {
         assert_eq!(principal(user), user);
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_login_beyond_the_limit_ends_the_oldest_session() {
         let (sessions, mut ids) = (sessions(), Vec::new());
         for _ in 0..=SESSIONS_MAX {

@@ -5,7 +5,7 @@ use std::fs;
 use enfilade_core::api::level::Level;
 use enfilade_core::api::memory::MemoryMetadata;
 use enfilade_core::api::root::{Addresses, BootstrapParams};
-use enfilade_core::env::Clock;
+use enfilade_core::testing::until;
 use enfilade_crypto::CryptoError;
 use enfilade_placement::{ChainId, Profile};
 use tempfile::TempDir;
@@ -17,24 +17,6 @@ const CLUSTER: ClusterId = ClusterId::new(7);
 const ENCLOSURES: u32 = 5;
 /// The number of a gateway-only process.
 const GATEWAY: u32 = 9;
-
-/// Follows tokio's paused time, so that timeouts pass at once.
-struct PausedClock(tokio::time::Instant);
-
-#[async_trait]
-impl Clock for PausedClock {
-    fn now(&self) -> Duration {
-        self.0.elapsed()
-    }
-
-    fn wall_ms(&self) -> u64 {
-        0
-    }
-
-    async fn sleep(&self, time: Duration) {
-        tokio::time::sleep(time).await;
-    }
-}
 
 /// The running processes, by number. The number is also the admin address.
 #[derive(Default)]
@@ -86,11 +68,7 @@ impl Site {
             let folder = self.file(id).parent().unwrap().to_owned();
             fs::create_dir_all(&folder).unwrap();
             let (metadata, network) = (Arc::clone(&self.metadata), Arc::clone(&self.network));
-            let clock = Arc::new(PausedClock(tokio::time::Instant::now()));
-            let env = Env {
-                clock,
-                ..Env::real()
-            };
+            let env = Env::real();
             let (keyring, registry) = (Keyring::default(), Registry::new());
             let process = Custodian::new(&env, CLUSTER, keyring, metadata, network, &registry);
             let process = process.unwrap();
@@ -309,10 +287,11 @@ async fn a_gateway_has_a_rotated_key_before_another_process_uses_it() {
         .values()
         .map(Custodian::start)
         .collect();
-    while !rotation.is_finished() {
+    until("the rotation ends", async || {
         assert!(site.opens(GATEWAY, &site.seal(1).unwrap()));
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
+        rotation.is_finished()
+    })
+    .await;
     assert_ne!(rotation.await.unwrap().unwrap().active, old);
 }
 

@@ -100,13 +100,15 @@ pub(crate) fn reason(failed: &UnreachablePort) -> String {
 
 #[cfg(test)]
 mod tests {
+    use enfilade_core::testing::pace;
     use enfilade_placement::{ChainId, EnclosureId, EnclosureState};
     use tokio::net::{TcpListener, TcpSocket};
 
     use super::*;
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_closed_port_and_a_silent_one_are_named() {
+        pace();
         let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
         // Bound without listening: the port stays ours and refuses connections.
         let closed = TcpSocket::new_v4().unwrap();
@@ -127,8 +129,9 @@ mod tests {
         assert_eq!(failed[1].port, "metadata");
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_port_that_answers_is_reachable() {
+        pace();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let answer = async {

@@ -4,10 +4,11 @@ use aws_sdk_s3::primitives::{ByteStream, DateTime};
 use aws_sdk_s3::types::{
     ObjectLockLegalHoldStatus, ObjectLockMode, ServerSideEncryption, StorageClass,
 };
+use enfilade_core::testing::eventually;
 use serde_json::Value;
 
 use super::admin;
-use crate::cluster::{Cluster, PASSWORD, USER, bytes, eventually, run, until};
+use crate::cluster::{Cluster, PASSWORD, USER, bytes, run};
 
 const BUCKET: &str = "photos";
 const LEN: usize = 300_000;
@@ -105,7 +106,7 @@ async fn queue(site: &Cluster) -> Value {
 
 /// Waits until the queue is empty, and returns its status.
 async fn drained(site: &Cluster) -> Value {
-    until(|| async { queue(site).await["backlog"] == 0 }).await;
+    eventually(|| async { queue(site).await["backlog"] == 0 }).await;
     queue(site).await
 }
 
@@ -136,7 +137,7 @@ async fn rehearse(site: &Cluster) {
     let mut copy = Cluster::start_in(folder, &FLAGS).await;
     put(&copy, "edited", 99).await;
     delete(&copy, "cold").await;
-    until(|| async { queue(&copy).await["failed"].as_u64() >= Some(2) }).await;
+    eventually(|| async { queue(&copy).await["failed"].as_u64() >= Some(2) }).await;
     let notes = drained(&copy).await["notes"].to_string();
     assert!(notes.contains("is a copy"), "{notes}");
     copy.stop().await;
@@ -162,7 +163,7 @@ async fn a_rehearsal_spares_the_replicas_and_an_abandoned_backfill_fails() {
     main.up().await;
     eventually(|| admin(&main, "job pause replication-DR")).await;
     let remove = async {
-        until(|| async { queue(&main).await["backlog"] != 0 }).await;
+        eventually(|| async { queue(&main).await["backlog"] != 0 }).await;
         ok(&main, "replication remove photos").await;
     };
     let backfill = admin(&main, "replication backfill photos --recheck --wait");

@@ -9,10 +9,11 @@ use aws_sdk_s3::types::{
     ObjectLockLegalHold, ObjectLockLegalHoldStatus, ObjectLockRetention, ObjectLockRetentionMode,
     ServerSideEncryption, StorageClass, Tag, Tagging,
 };
+use enfilade_core::testing::eventually;
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::cluster::{self, Cluster, bytes, eventually, until};
+use crate::cluster::{self, Cluster, bytes};
 use crate::refused;
 use crate::tier_conformance::SMALL;
 
@@ -101,14 +102,14 @@ async fn assert_reads(cluster: &Cluster, keys: &[&str]) {
 
 async fn assert_read_only(cluster: &Cluster) {
     let warnings = async || cluster.status().await["warnings"].to_string();
-    until(|| async { warnings().await.contains("tier COLD is read-only") }).await;
+    eventually(|| async { warnings().await.contains("tier COLD is read-only") }).await;
     cluster.await_health(true).await;
     refuse(cluster, "tier audit COLD --repair", "tier claim").await;
 }
 
 /// Waits until the cluster has applied or discarded all that it has queued for the tier.
 async fn settle(cluster: &Cluster) {
-    until(|| async { run(cluster, "tier show COLD").await["queued"] == 0 }).await;
+    eventually(|| async { run(cluster, "tier show COLD").await["queued"] == 0 }).await;
 }
 
 /// A folder with the tier COLD, and the other files that outlive a cluster.
@@ -314,7 +315,7 @@ async fn an_audit_repairs_the_tier_and_a_restored_cluster_takes_it_back() {
     protect(&cluster).await;
     let tombstone = site.manifest("gone").with_extension("deleted");
     delete(&cluster, "gone").await;
-    until(|| async { run(&cluster, "tier show COLD").await["queued"] == 1 }).await;
+    eventually(|| async { run(&cluster, "tier show COLD").await["queued"] == 1 }).await;
     assert!(tombstone.exists());
     let status = cluster.status().await;
     cluster.stop().await;

@@ -20,7 +20,7 @@ fn observe(admin: &Admin, bucket: &str, time_ms: u64, status: u16) {
     admin.activity.observe(&Arc::new(record));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_monitor_sees_users_and_buckets_but_no_keys() {
     let [admin, _] = processes(Level::SECOND, AdminAccess::default());
     let monitor = add_user(&admin, "watcher", Some("monitor")).await;
@@ -52,7 +52,7 @@ async fn a_monitor_sees_users_and_buckets_but_no_keys() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn values_out_of_range_are_rejected() {
     let admin = starting();
     for (route, body) in [
@@ -71,7 +71,7 @@ async fn values_out_of_range_are_rejected() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn gateways_are_merged_and_silent_processes_are_named() {
     let enclosure = run(None).await;
     let first = run(Some(&enclosure.admin)).await;

@@ -6,7 +6,7 @@ use serde_json::json;
 use super::identity::{add_user, post, processes};
 use super::{AdminAccess, as_root, send};
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_refused_request_gives_the_reason_and_changes_nothing() {
     let [admin, _] = processes(Level::SECOND, AdminAccess::default());
     let before = as_root(&admin, "GET classes", "").await.json();
@@ -69,7 +69,7 @@ async fn a_refused_request_gives_the_reason_and_changes_nothing() {
     assert_eq!(as_root(&admin, "GET classes", "").await.json(), before);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn level_1_lists_the_built_in_class_and_refuses_changes() {
     let [admin, _] = processes(Level::FIRST, AdminAccess::default());
     let list = as_root(&admin, "GET classes", "").await.json();
@@ -85,7 +85,7 @@ async fn level_1_lists_the_built_in_class_and_refuses_changes() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_monitor_sees_the_change_of_an_administrator_but_makes_none() {
     let [first, second] = processes(Level::SECOND, AdminAccess::default());
     let watcher = add_user(&first, "watcher", Some("monitor")).await;

@@ -6,6 +6,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use enfilade_core::api::level::Level;
 use enfilade_core::env::Env;
+use enfilade_core::testing::pace;
 use enfilade_gateway::kms::Kms;
 use enfilade_gateway::{Gateway, GatewaySettings};
 use enfilade_host::credentials::RootCredentials;
@@ -93,6 +94,7 @@ fn cluster() -> Arc<Admin> {
 
 /// Starts a gateway that has the bucket `photos`, and logs in as the root user.
 async fn with_gateway() -> (Browser, Arc<Gateway>) {
+    pace();
     let admin = cluster();
     let RootCredentials { user, password } = &admin.credentials;
     let gateway = Gateway::with_keys(
@@ -117,7 +119,7 @@ async fn with_gateway() -> (Browser, Arc<Gateway>) {
     (root, gateway)
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn files_need_no_login_and_have_a_strict_policy() {
     let admin = starting();
     for (path, content_type) in [("", "text/html"), ("main.js", "text/javascript")] {
@@ -136,7 +138,7 @@ async fn files_need_no_login_and_have_a_strict_policy() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_session_lasts_from_login_to_logout_and_never_opens_the_basic_dialog() {
     let admin = starting();
     let mut browser = Browser::new(&admin);
@@ -163,7 +165,7 @@ async fn a_session_lasts_from_login_to_logout_and_never_opens_the_basic_dialog()
     assert_eq!(browser.session().await.error(), 401);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_cookie_alone_allows_only_downloads() {
     let (root, _gateway) = with_gateway().await;
     assert_eq!(root.s3("PUT bucket=photos&key=a", "a").await.status, 200);
@@ -192,7 +194,7 @@ async fn the_cookie_alone_allows_only_downloads() {
     assert_eq!(form.log_in(&root.admin.credentials).await.error(), 403);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn without_basic_auth_a_login_needs_tls() {
     let admin = starting_with(AdminAccess {
         basic_auth: false,
@@ -207,7 +209,7 @@ async fn without_basic_auth_a_login_needs_tls() {
     assert_eq!(browser.send("GET /admin/v1/token", "").await.status, 200);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_session_has_the_permissions_that_its_user_has_now() {
     let admin = cluster();
     let browser = Browser::of(&admin, &add_user(&admin, "alice", None).await).await;
@@ -233,7 +235,7 @@ async fn a_session_has_the_permissions_that_its_user_has_now() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_disabled_or_rotated_key_ends_its_session_for_good() {
     let admin = cluster();
     for change in ["disable", "rotate"] {
@@ -247,7 +249,7 @@ async fn a_disabled_or_rotated_key_ends_its_session_for_good() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_flood_of_logins_ends_only_its_own_sessions() {
     let admin = cluster();
     let root = Browser::of(&admin, &admin.credentials).await;
@@ -260,7 +262,7 @@ async fn a_flood_of_logins_ends_only_its_own_sessions() {
     assert_eq!(root.session().await.status, 200);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn failed_logins_delay_only_that_user_at_that_address() {
     let admin = cluster();
     let alice = add_user(&admin, "alice", None).await;
@@ -288,7 +290,7 @@ async fn failed_logins_delay_only_that_user_at_that_address() {
     assert_eq!(at("192.0.2.2").log_in(&admin.credentials).await.status, 200);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn finding_the_copies_of_an_object_needs_only_read_permissions() {
     let (root, _gateway) = with_gateway().await;
     assert_eq!(root.s3("PUT bucket=photos&key=a", "a").await.status, 200);
@@ -311,7 +313,7 @@ async fn finding_the_copies_of_an_object_needs_only_read_permissions() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_cookie_from_another_port_does_not_replace_the_session() {
     let admin = cluster();
     let mut root = Browser::of(&admin, &admin.credentials).await;
@@ -321,7 +323,7 @@ async fn a_cookie_from_another_port_does_not_replace_the_session() {
     assert_eq!(session["access_key"], admin.credentials.user);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_web_page_cannot_use_cached_basic_credentials() {
     let admin = starting();
     let RootCredentials { user, password } = &admin.credentials;
@@ -341,7 +343,7 @@ async fn a_web_page_cannot_use_cached_basic_credentials() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn any_key_survives_and_its_object_is_only_an_attachment() {
     let (root, _gateway) = with_gateway().await;
     let keys = [
@@ -370,7 +372,7 @@ async fn any_key_survives_and_its_object_is_only_an_attachment() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_ambiguous_request_is_refused() {
     let (root, _gateway) = with_gateway().await;
     for line in [
@@ -387,7 +389,7 @@ async fn an_ambiguous_request_is_refused() {
     assert_eq!(root.s3("HEAD bucket=photos", "").await.status, 200);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn policies_see_the_address_and_the_transport_of_the_browser() {
     let (root, gateway) = with_gateway().await;
     let document = json!({"Version": "2012-10-17", "Statement": [{
@@ -419,7 +421,7 @@ async fn policies_see_the_address_and_the_transport_of_the_browser() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_share_link_points_at_the_s3_port_and_expires() {
     let (root, _gateway) = with_gateway().await;
     let share = |expires_s: u64| json!({"bucket": "photos", "key": "a/..", "expires_s": expires_s});
@@ -435,7 +437,7 @@ async fn a_share_link_points_at_the_s3_port_and_expires() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_process_without_a_gateway_says_so() {
     let admin = cluster();
     admin.ready.set(()).unwrap();

@@ -1,13 +1,13 @@
 //! Service discovery and traffic, between processes that share an in-memory metadata service.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use enfilade_core::api::MetadataClient;
 use enfilade_core::api::level::Level;
 use enfilade_core::api::memory::MemoryMetadata;
 use enfilade_core::api::root::{Addresses, BootstrapParams};
 use enfilade_core::env::Env;
+use enfilade_core::testing::{check, pace, until};
 use enfilade_placement::{ChainId, ClusterId, EnclosureId, Profile};
 use hyper::Request;
 use prometheus::{IntCounterVec, Opts, Registry};
@@ -49,6 +49,7 @@ pub(super) struct Running {
 
 /// Starts an enclosure's process, or a gateway in the cluster of `peer`.
 pub(super) async fn run(peer: Option<&Admin>) -> Running {
+    pace();
     let listener = bind("a test", ([127, 0, 0, 1], 0).into()).await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let admin = if let Some(peer) = peer {
@@ -78,15 +79,11 @@ pub(super) async fn run(peer: Option<&Admin>) -> Running {
 
 /// Polls a route until `accept` holds for its response.
 async fn poll(admin: &Arc<Admin>, line: &str, accept: impl Fn(&Value) -> bool) -> Value {
-    let mut last = Value::Null;
-    for _ in 0..1200 {
-        last = send(admin, Some(&admin.credentials), line, "").await.json();
-        if accept(&last) {
-            return last;
-        }
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
-    panic!("{line} still returns {last}");
+    until(&format!("{line} responds as expected"), async || {
+        let response = send(admin, Some(&admin.credentials), line, "").await;
+        check(response.json(), &accept)
+    })
+    .await
 }
 
 pub(super) async fn targets(admin: &Arc<Admin>, count: usize) -> Value {
@@ -94,7 +91,7 @@ pub(super) async fn targets(admin: &Arc<Admin>, count: usize) -> Value {
     poll(admin, TARGETS, accept).await
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn discovery_is_open_exactly_when_metrics_are_and_fails_without_a_topology() {
     for (open_metrics, anonymous) in [(true, 503), (false, 401)] {
         let admin = starting_with(AdminAccess {
@@ -108,7 +105,7 @@ async fn discovery_is_open_exactly_when_metrics_are_and_fails_without_a_topology
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn internal_routes_need_the_token_and_reject_bad_input() {
     let admin = starting();
     let token = admin.transport.credentials();
@@ -134,7 +131,7 @@ async fn internal_routes_need_the_token_and_reject_bad_input() {
     assert_eq!(as_root(&admin, "GET traffic", "").await.error(), 503);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_wildcard_address_becomes_the_one_that_the_client_used() {
     let addresses = Addresses {
         admin: "0.0.0.0:9001".to_owned(),
@@ -148,7 +145,7 @@ async fn a_wildcard_address_becomes_the_one_that_the_client_used() {
     assert_eq!(call(&admin, request, "").await.json(), expected);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn every_process_lists_a_gateway_until_it_leaves() {
     let enclosure = run(None).await;
     let first = run(Some(&enclosure.admin)).await;
@@ -166,7 +163,7 @@ async fn every_process_lists_a_gateway_until_it_leaves() {
     assert_eq!(targets(&first.admin, 2).await, listed);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn traffic_includes_the_server_errors_of_other_gateways_and_counts_silent_ones() {
     let enclosure = run(None).await;
     let gateway = run(Some(&enclosure.admin)).await;

@@ -91,7 +91,7 @@ async fn sign(admin: &Arc<Admin>, credentials: &RootCredentials, target: &str) -
     sent.into_inner().pop().unwrap()
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_signature_works_once_for_one_request_on_one_process() {
     let (admin, target) = (starting(), "/admin/v1/token?a");
     let headers = sign(&admin, &admin.credentials, target).await;
@@ -125,7 +125,7 @@ async fn a_signature_works_once_for_one_request_on_one_process() {
     assert_eq!(with_headers(&admin, &headers, &line, "").await.error(), 401);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn each_setting_closes_only_its_own_door() {
     let open = AdminAccess::default();
     for (access, expected) in [
@@ -175,7 +175,7 @@ async fn each_setting_closes_only_its_own_door() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn policies_decide_what_a_user_may_administer() {
     let access = AdminAccess {
         open_metrics: false,
@@ -310,7 +310,7 @@ fn refused_edits(root: &str, all: &str) -> Vec<(&'static str, Value, &'static st
     ]
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_refused_edit_names_its_cause_and_changes_nothing() {
     let [admin, _] = processes(Level::SECOND, AdminAccess::default());
     add_user(&admin, "alice", None).await;
@@ -334,7 +334,7 @@ async fn a_refused_edit_names_its_cause_and_changes_nothing() {
     assert_eq!(revision().await, before);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn users_need_level_2() {
     let [admin, _] = processes(Level::FIRST, AdminAccess::default());
     let error = post(&admin, "users", json!({"name": "alice"}))
@@ -345,7 +345,7 @@ async fn users_need_level_2() {
     assert_eq!(as_root(&admin, "GET users", "").await.json(), json!([]));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_reused_name_inherits_no_grant() {
     let [admin, _] = processes(Level::SECOND, AdminAccess::default());
     let grant = |name: &str, action: &str| {

@@ -6,7 +6,7 @@ use serde_json::json;
 use super::identity::{add_user, post, processes};
 use super::{AdminAccess, as_root, send};
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_age_is_stored_and_survives_changes_to_other_settings() {
     let [first, second] = processes(Level::SECOND, AdminAccess::default());
     let shown = async || as_root(&second, "GET settings?all", "").await.json();
@@ -20,7 +20,7 @@ async fn the_age_is_stored_and_survives_changes_to_other_settings() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_refused_request_gives_the_reason_and_changes_nothing() {
     let [admin, _] = processes(Level::SECOND, AdminAccess::default());
     let state = async || {
@@ -50,7 +50,7 @@ async fn a_refused_request_gives_the_reason_and_changes_nothing() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn level_1_refuses_both_and_shows_only_the_settings_of_version_1() {
     let [admin, _] = processes(Level::FIRST, AdminAccess::default());
     let before = as_root(&admin, "GET settings?all", "").await.json();
@@ -66,7 +66,7 @@ async fn level_1_refuses_both_and_shows_only_the_settings_of_version_1() {
     assert_eq!(as_root(&admin, "GET settings?all", "").await.json(), before);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn only_an_administrator_starts_the_job_even_while_the_setting_is_off() {
     let [admin, _] = processes(Level::SECOND, AdminAccess::default());
     post(&admin, "settings", json!({"inline_days": "off"})).await;
@@ -79,7 +79,7 @@ async fn only_an_administrator_starts_the_job_even_while_the_setting_is_off() {
 }
 
 /// The command line of version 1 rejects a response with other fields.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn level_2_shows_its_settings_only_on_request() {
     let [admin, _] = processes(Level::SECOND, AdminAccess::default());
     let set = post(&admin, "settings", json!({"repair_rate": 1 << 20})).await;

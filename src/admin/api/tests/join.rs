@@ -1,11 +1,14 @@
 //! Join tokens against a process without a metadata service, which can refuse but not admit.
 
+use enfilade_core::testing::pace;
+
 use super::*;
 use crate::join::enrolment::redeem;
 use crate::join::token::JoinToken;
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn only_a_current_token_of_this_cluster_passes_authentication() {
+    pace();
     let admin = starting();
     let listener = bind("a test", "127.0.0.1:0".parse().unwrap());
     let listener = listener.await.unwrap();
@@ -27,7 +30,7 @@ async fn only_a_current_token_of_this_cluster_passes_authentication() {
     server.stop().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn tokens_are_neither_redeemed_in_plaintext_nor_issued_without_credentials() {
     let admin = starting();
     let token = JoinToken::issue(&admin.transport.token(), "host:1".to_owned(), u64::MAX);

@@ -1,12 +1,10 @@
 use std::os::unix::fs::PermissionsExt as _;
-use std::sync::Arc;
-use std::time::Duration;
 
 use async_trait::async_trait;
 use enfilade_core::api::error::MetadataError;
 use enfilade_core::api::key::RowPrefix;
 use enfilade_core::api::restore::{ExportHead, ExportPart, ExportQuery};
-use enfilade_core::env::Clock;
+use enfilade_core::testing::TestClock;
 use enfilade_placement::PartitionId;
 
 use super::*;
@@ -33,25 +31,9 @@ impl backup::Source for Empty {
     }
 }
 
-struct Stopped(u64);
-
-#[async_trait]
-impl Clock for Stopped {
-    fn now(&self) -> Duration {
-        Duration::ZERO
-    }
-
-    fn wall_ms(&self) -> u64 {
-        self.0
-    }
-
-    async fn sleep(&self, _: Duration) {}
-}
-
 /// Writes a backup that began at `ms` to a drive.
 async fn take(drive: &Path, ms: u64, incarnation: u32) -> Backup {
-    let mut env = Env::seeded(1);
-    env.clock = Arc::new(Stopped(ms));
+    let env = TestClock::at(ms).env(1);
     let folder = drive.join(BACKUPS).join(format!("{PREFIX}{ms}"));
     let manifest = backup::write(&Empty(incarnation), &folder, &env).await;
     let manifest = manifest.unwrap();
@@ -63,7 +45,7 @@ fn times(drives: &[PathBuf]) -> Vec<u64> {
     found.map(|backup| backup.manifest.begun_ms).collect()
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn complete_backups_of_the_cluster_are_listed_newest_first_and_are_secret() {
     let root = tempfile::tempdir().unwrap();
     let drives = ["a", "b", "absent"].map(|name| root.path().join(name));
@@ -79,7 +61,7 @@ async fn complete_backups_of_the_cluster_are_listed_newest_first_and_are_secret(
     assert_eq!(mode(&first.folder.join("root")), 0o600);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn rotation_keeps_the_new_backup_the_newest_others_and_the_operators_folders() {
     let root = tempfile::tempdir().unwrap();
     let drives = [root.path().to_owned()];
@@ -106,7 +88,7 @@ async fn rotation_keeps_the_new_backup_the_newest_others_and_the_operators_folde
     assert_eq!(FileDrive::folders(&stores[0]), left);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_recovery_steps_name_the_newest_backup_that_verifies() {
     let root = tempfile::tempdir().unwrap();
     let drives = [root.path().to_owned()];

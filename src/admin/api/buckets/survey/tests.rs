@@ -74,7 +74,7 @@ async fn fill(metadata: &MemoryMetadata, name: &str, keys: &[&str]) -> Bucket {
     bucket
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn pages_visit_each_version_once_while_partitions_split() {
     const KEYS: [&str; 6] = ["a", "b", "m", "n", "y", "z"];
     let params = BootstrapParams {

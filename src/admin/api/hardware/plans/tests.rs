@@ -52,7 +52,7 @@ async fn drain(facts: &Facts, enclosure: u32) -> DryRun {
     dry_run(facts, &Change::Drain(vec![subject])).await.unwrap()
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_drain_that_leaves_everything_as_safe_as_it_was_is_accepted() {
     let facts = facts(7, 40);
     let DryRun { plan, shown } = drain(&facts, 2).await;
@@ -65,7 +65,7 @@ async fn a_drain_that_leaves_everything_as_safe_as_it_was_is_accepted() {
     assert_eq!((plan.rebuilt_bytes, plan.unplaced), (0, 0));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_drain_for_which_there_is_no_room_is_refused_with_the_reason() {
     let mut facts = facts(6, 40);
     for drive in facts.view.topology.drives.values_mut() {
@@ -76,7 +76,7 @@ async fn a_drain_for_which_there_is_no_room_is_refused_with_the_reason() {
     assert!(reason.contains("add drives"), "{reason}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_drain_that_leaves_too_few_drives_does_not_blame_the_fill_limit() {
     let mut facts = facts(6, 1);
     let members = facts.volumes[0].members.clone();
@@ -90,7 +90,7 @@ async fn a_drain_that_leaves_too_few_drives_does_not_blame_the_fill_limit() {
     assert_eq!(planned.shown.overflow_bytes, 0);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn what_is_under_way_counts_as_done_and_what_takes_room_otherwise_is_seen() {
     let mut facts = facts(7, 40);
     let all = drain(&facts, 2).await.shown.bytes;
@@ -133,7 +133,7 @@ async fn what_is_under_way_counts_as_done_and_what_takes_room_otherwise_is_seen(
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn what_is_emptied_together_gets_nothing_of_each_other() {
     let facts = facts(8, 40);
     let both = [2, 5].map(|id| Subject::Enclosure(EnclosureId::new(id)));
@@ -148,7 +148,7 @@ async fn what_is_emptied_together_gets_nothing_of_each_other() {
     assert!(!goes_to(2) && !goes_to(5) && goes_to(7) && goes_to(8));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn adding_and_failing_are_planned_without_being_done() {
     let facts = facts(6, 40);
     let add = Change::Add {
@@ -174,7 +174,7 @@ async fn adding_and_failing_are_planned_without_being_done() {
     assert_eq!(refused, Some(StatusCode::NOT_FOUND));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_plan_tells_how_long_it_takes_and_how_safe_data_is_before_and_after() {
     let mut facts = facts(6, 40);
     let add = Change::Add {
