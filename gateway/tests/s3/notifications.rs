@@ -8,6 +8,7 @@ use bytes::Bytes;
 use enfilade_core::api::class::Compression;
 use enfilade_core::api::residency::RemoteId;
 use enfilade_core::api::work::Queue;
+use enfilade_core::testing::Turn;
 use enfilade_core::testing::pace;
 use enfilade_iam::{User, directory};
 use http::{Request, Response};
@@ -22,7 +23,6 @@ use tokio::sync::Barrier;
 
 use crate::support::client::{Call, Client, call};
 use crate::support::cluster::{Cluster, account_id};
-use crate::support::scripted::Turn;
 
 const QUEUE: Queue = Queue::Notifications(RemoteId(1));
 
@@ -278,7 +278,7 @@ async fn only_a_new_subscription_needs_a_grant_and_wildcards_give_tenants_none()
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_delete_that_versioning_overtakes_is_posted_as_the_marker_that_it_creates() {
     let (cluster, client, webhook) = start().await;
     client.put("/bucket/in", "1").await.expect(200);

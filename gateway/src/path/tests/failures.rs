@@ -12,7 +12,7 @@ use enfilade_placement::{EnclosureId, EnclosureState, Epoch, RequestId, VolumeSt
 use enfilade_storage_node::api::error::ShardError;
 use futures::StreamExt;
 
-use super::{Cluster, content, noise, pieces, profile, };
+use super::{Cluster, content, noise, pieces, profile};
 use crate::path::settings::PathSettings;
 use crate::path::types::{ReadError, STORAGE_FULL, WriteError};
 

@@ -13,7 +13,7 @@ use futures::{StreamExt, future, stream};
 use s3s::crypto::{Checksum as _, Md5};
 use tokio_util::sync::CancellationToken;
 
-use super::{Cluster, content, noise, pieces, profile, };
+use super::{Cluster, content, noise, pieces, profile};
 use crate::path::DataPath;
 use crate::path::budget::Budget;
 use crate::path::compression::tests::text;
