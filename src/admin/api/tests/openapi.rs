@@ -98,7 +98,7 @@ fn line(method: &str, path: &str) -> String {
     )
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_router_has_exactly_the_described_operations() {
     let admin = starting();
     // A router lists its paths only in its debug output.
@@ -122,7 +122,7 @@ async fn the_router_has_exactly_the_described_operations() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_served_description_is_complete() {
     let served = as_root(&starting(), "GET openapi.json", "").await.json();
     assert_eq!(served["paths"], DESCRIPTION["paths"]);
@@ -146,7 +146,7 @@ async fn the_served_description_is_complete() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_described_permissions_are_enforced() {
     let [admin, _] = processes(Level::SECOND, AdminAccess::default());
     let nobody = add_user(&admin, "nobody", None).await;
@@ -244,7 +244,7 @@ async fn populate(admin: &Arc<Admin>, folder: &Path) {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_responses_of_a_cluster_conform() {
     let directory::Running { admin, server, .. } = directory::run(None).await;
     let folder = tempfile::tempdir().unwrap();
