@@ -11,7 +11,7 @@ node_environment console-lint scripts/console-lint
 
 shellcheck scripts/capabilities.sh tests/clients/host.sh
 shellcheck fuzz/rustc.sh scripts/build.sh scripts/fuzz.sh scripts/lint.sh scripts/s3-test-users \
-  scripts/test-arm.sh scripts/test-clients.sh scripts/test-rustc.sh scripts/test.sh scripts/tools.sh \
+  scripts/test-arm.sh scripts/test-clients.sh scripts/test.sh scripts/tools.sh \
   third_party/bindgen-prebuilt/src/unity-cxx.sh
 shellcheck packaging/deb/{postinst,postrm,prerm} scripts/{dist,notices,package,test-dist}.sh
 ruff check --no-cache --line-length 100 scripts tests

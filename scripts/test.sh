@@ -10,6 +10,11 @@ scripts=$(dirname "${BASH_SOURCE[0]}")
 logs=$(mktemp -d)
 trap 'rm -rf "$logs"' EXIT
 [ "${CI:-}" = true ] || export ENFILADE_SKIP=${ENFILADE_SKIP-$("$scripts/capabilities.sh")}
+read -r size available < <(df --output=size,avail "$logs" | tail -n 1)
+if [ "${1:-}" = --all ] && [ $((available * 10)) -le "$size" ]; then
+  echo "test: $(dirname "$logs") has under 10 % available, so tests will find their drives full;" \
+    "free some space, or set TMPDIR" >&2
+fi
 
 # lane NAME ARGS...: unlike a pipeline, this does not wait for a process that a failed test has left
 # running.

@@ -92,7 +92,7 @@ fn progress_and_failures_are_reported_and_the_exit_status_is_that_of_cargo() {
 
     for failing in ["nothing", "e2e", "s3", "tiering", "doc"] {
         let (status, log) = run("scripts/test.sh", CARGO_WORKSPACE, &["--all", failing]);
-        let mut runs: Vec<_> = log.lines().collect();
+        let mut runs: Vec<_> = log.lines().filter(|line| line.starts_with("--")).collect();
         runs.sort_unstable();
         let all = [
             "--doc",

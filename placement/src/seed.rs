@@ -43,6 +43,18 @@ impl SplitMix64 {
     }
 }
 
+/// Incompressible bytes for tests. It lives here because tests optimise this crate.
+#[cfg(any(test, feature = "test-util"))]
+pub fn noise(len: usize, seed: u64) -> Vec<u8> {
+    let mut random = SplitMix64::new(seed);
+    let mut bytes = Vec::with_capacity(len + 8);
+    while bytes.len() < len {
+        bytes.extend_from_slice(&random.bits().to_le_bytes());
+    }
+    bytes.truncate(len);
+    bytes
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

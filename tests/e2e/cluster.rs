@@ -11,7 +11,9 @@ use std::time::Duration;
 
 use aws_sdk_s3::Client;
 use aws_sdk_s3::config::retry::RetryConfig;
-use aws_sdk_s3::config::{BehaviorVersion, Config, Credentials, Region};
+use aws_sdk_s3::config::{
+    BehaviorVersion, Config, Credentials, Region, StalledStreamProtectionConfig,
+};
 use enfilade_core::testing::{eventually, until};
 use serde_json::Value;
 use tempfile::TempDir;
@@ -263,6 +265,7 @@ pub(crate) fn client(s3: SocketAddr, user: &str, password: &str) -> Client {
         .credentials_provider(Credentials::new(user, password, None, None, "tests"))
         .force_path_style(true)
         .retry_config(RetryConfig::disabled())
+        .stalled_stream_protection(StalledStreamProtectionConfig::disabled())
         .http_client(Connector::new())
         .build();
     Client::from_conf(config)

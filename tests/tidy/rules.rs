@@ -423,9 +423,9 @@ mod tests {
 
     #[test]
     fn only_the_open_modules_of_a_crate_are_named() {
-        let text = "use enfilade_core::api::X;\nuse enfilade_cluster::raft::Y;\n\
+        let text = "use enfilade_core::api::X;\nuse enfilade_core::root::Y;\n\
                     use enfilade_core::Z;\n\
-                    use enfilade_core::{\n    Z, api::{A, b},\n    raft::C,\n};\n";
+                    use enfilade_core::{\n    Z, api::{A, b},\n    root::C,\n};\n";
         assert_eq!(lines(door, "gateway/src/a.rs", text), [2, 4]);
         assert_eq!(lines(door, "src/a.rs", text), [] as [usize; 0]);
     }

@@ -6,34 +6,20 @@
 use std::any::Any;
 use std::collections::BTreeMap;
 use std::panic::AssertUnwindSafe;
-use std::sync::{Arc, LazyLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
 use parking_lot::Mutex;
-use prometheus::{IntCounterVec, IntGaugeVec, Opts};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::env::Clock;
 
-/// 0 while an instance of a worker waits for its restart, otherwise 1.
-pub static UP: LazyLock<IntGaugeVec> = LazyLock::new(|| {
-    let options = Opts::new(
-        "enfilade_cluster_worker_up",
-        "0 while a background worker waits for its restart after a panic, otherwise 1",
-    );
-    IntGaugeVec::new(options, &["worker"]).expect("the name and the label are valid")
-});
+mod metrics;
 
-/// Panics of workers, by name.
-pub static PANICS: LazyLock<IntCounterVec> = LazyLock::new(|| {
-    let options = Opts::new(
-        "enfilade_cluster_worker_panics_total",
-        "Panics of background workers",
-    );
-    IntCounterVec::new(options, &["worker"]).expect("the name and the label are valid")
-});
+#[doc(hidden)]
+pub use self::metrics::{PANICS, UP};
 
 /// Delay before the first restart. It doubles with each consecutive panic.
 const BACKOFF_MIN: Duration = Duration::from_secs(1);

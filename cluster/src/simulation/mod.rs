@@ -2,8 +2,8 @@
 //! ones; network, devices, clocks and dice follow from one seed.
 //!
 //! One thread runs all hosts in turn, on turmoil. What a failing seed did it does again, also on
-//! another machine: `ENFILADE_SEED=N` runs one alone. docs/internals/testing.md says what is simulated and
-//! what is checked.
+//! another machine: `ENFILADE_SEED=N` runs one alone. docs/internals/testing.md says what is
+//! simulated and what is checked.
 
 mod agree;
 mod clients;

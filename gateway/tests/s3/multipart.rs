@@ -11,14 +11,7 @@ use crate::support::cluster::Cluster;
 const PART: usize = 5 << 20;
 
 fn noise(len: usize, seed: u64) -> Bytes {
-    let mut state = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
-    let words = std::iter::repeat_with(move || {
-        state ^= state << 13;
-        state ^= state >> 7;
-        state ^= state << 17;
-        state.to_le_bytes()
-    });
-    words.flatten().take(len).collect::<Vec<u8>>().into()
+    enfilade_placement::seed::noise(len, seed).into()
 }
 
 pub(crate) async fn begin(client: &Client, path: &str) -> String {

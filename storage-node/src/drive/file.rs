@@ -53,6 +53,24 @@ pub fn file_system_of(folder: &Path) -> u128 {
     device.map_or(0, |device| uuid_of_device(Path::new(BY_UUID), device))
 }
 
+/// Refuses a drive that is found on another file system than it was made on, if both are known.
+fn refuse_copy(
+    path: &Path,
+    superblock: &Superblock,
+    found_on: u128,
+) -> std::result::Result<(), OpenError> {
+    let made_on = superblock.file_system;
+    if made_on != 0 && found_on != 0 && made_on != found_on {
+        return Err(OpenError::Copy {
+            path: path.to_owned(),
+            drive: superblock.drive,
+            made_on,
+            found_on,
+        });
+    }
+    Ok(())
+}
+
 fn uuid_of_device(by_uuid: &Path, device: u64) -> u128 {
     let Ok(links) = fs::read_dir(by_uuid) else {
         return 0;
@@ -209,15 +227,7 @@ impl FileDrive {
             path: path.to_owned(),
             source,
         })?;
-        let (made_on, found_on) = (superblock.file_system, file_system_of(path));
-        if made_on != 0 && found_on != 0 && made_on != found_on {
-            return Err(OpenError::Copy {
-                path: path.to_owned(),
-                drive: superblock.drive,
-                made_on,
-                found_on,
-            });
-        }
+        refuse_copy(path, &superblock, file_system_of(path))?;
         Ok((drive, superblock))
     }
 

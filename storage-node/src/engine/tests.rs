@@ -50,10 +50,7 @@ pub(super) fn fragment(blob: u128, stripe: u32) -> Bytes {
     let lens = [128u32, 512, 4096, 4224, 8320];
     let len = lens[(u128::from(stripe) + blob) as usize % lens.len()];
     let salt = (blob as u32).wrapping_mul(0x9e37_79b9) ^ stripe.wrapping_mul(0x85eb_ca6b);
-    (0..len)
-        .map(|i| (i.wrapping_mul(salt | 1) >> 11) as u8)
-        .collect::<Vec<u8>>()
-        .into()
+    enfilade_placement::seed::noise(len as usize, salt.into()).into()
 }
 
 pub(super) fn append_of(

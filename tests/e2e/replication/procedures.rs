@@ -1,4 +1,5 @@
-//! The procedures of docs/guides/replication.md, on clusters with a tier, a class, locks and encryption.
+//! The procedures of docs/guides/replication.md, on clusters with a tier, a class, locks and
+//! encryption.
 
 use aws_sdk_s3::primitives::{ByteStream, DateTime};
 use aws_sdk_s3::types::{

@@ -6,11 +6,12 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-/// The sum of the pauses between polls after which a wait fails. Neither a stall nor a slow poll
-/// adds to it.
+/// The sum of the pauses between polls after which a wait fails. A stall lengthens only one pause.
 const PATIENCE: Duration = Duration::from_secs(240);
 const PAUSE_MIN: Duration = Duration::from_millis(1);
 const PAUSE_MAX: Duration = Duration::from_millis(100);
+/// A costly poll, such as a command, is followed by a longer pause, to leave its subject the CPU.
+const COSTLY_PAUSE_MAX: Duration = Duration::from_millis(500);
 
 /// The result of one poll: `true` and `Ok` end the wait.
 pub trait Observation {
@@ -58,7 +59,7 @@ pub fn check<T>(value: T, wanted: impl FnOnce(&T) -> bool) -> Result<T, T> {
 /// Polls until `poll` succeeds, and returns what it found.
 ///
 /// # Panics
-/// After thousands of polls, or if one hangs; with `what`, the caller and the last value seen.
+/// After hundreds of polls, or if one hangs; with `what`, the caller and the last value seen.
 #[track_caller]
 pub fn until<O: Observation>(
     what: &str,
@@ -68,6 +69,7 @@ pub fn until<O: Observation>(
     async move {
         let (began, mut paused) = (Instant::now(), Duration::ZERO);
         loop {
+            let polled = Instant::now();
             let seen = tokio::select! {
                 biased;
                 observed = poll() => match observed.into_result() {
@@ -83,6 +85,7 @@ pub fn until<O: Observation>(
             // It may hold a connection or a lease that the condition depends on.
             drop(seen);
             let pause = (began.elapsed() / 16).clamp(PAUSE_MIN, PAUSE_MAX);
+            let pause = pause.max((4 * polled.elapsed()).min(COSTLY_PAUSE_MAX));
             paused += pause;
             sleep(pause).await;
         }

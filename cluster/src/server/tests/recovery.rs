@@ -10,6 +10,7 @@ use tonic::Code;
 
 use super::harness::{Cluster, FIRST, bucket, get, put};
 use super::replicas::{GROUPS, started};
+use crate::api::error::MetadataError;
 use crate::call::Call;
 use crate::client::call_replica;
 use crate::raft::types::Vote;
@@ -109,7 +110,14 @@ async fn a_deposed_leader_and_an_emptied_replica_are_no_quorum() {
     reach(&cluster, emptied);
     assert!(deposed.group(FIRST).unwrap().leads());
     let hurried = cluster.hurried_client(Duration::from_secs(4));
-    assert!(put(&*hurried, bucket, "other", 2, VALUE).await.is_err());
+    let lost = put(&*hurried, bucket, "other", 2, VALUE).await;
+    assert!(
+        matches!(
+            lost,
+            Err(MetadataError::UnknownOutcome(_) | MetadataError::Unavailable(_))
+        ),
+        "{lost:?}"
+    );
     assert!(blank.is_blank());
     drop(blank);
 

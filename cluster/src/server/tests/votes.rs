@@ -17,7 +17,13 @@ use crate::api::error::MetadataError;
 use crate::api::heartbeat::Heartbeat;
 use crate::api::root::{Addresses, RootCommand};
 use crate::partition;
+use crate::server::MetadataService;
 use crate::server::read;
+
+async fn abstains(service: &MetadataService) {
+    let refusal = service.voter(FIRST).await.err().expect("it votes");
+    assert!(refusal.message().contains("catching up"), "{refusal}");
+}
 
 #[tokio::test(start_paused = true)]
 async fn an_old_view_keeps_nobody_from_being_elected() {
@@ -92,13 +98,13 @@ async fn a_replica_that_was_made_empty_does_not_vote() {
     assert!(service.groups().get(FIRST).is_none());
     let held = service.groups().hold(FIRST).await.unwrap();
     assert!(held.is_young());
-    assert!(service.voter(FIRST).await.is_err());
+    abstains(service).await;
     drop(held);
     // Nor after it was started again.
     cluster.kill(2).await;
     cluster.revive(2).await;
     assert!(cluster.service(2).groups().get(FIRST).is_some());
-    assert!(cluster.service(2).voter(FIRST).await.is_err());
+    abstains(cluster.service(2)).await;
     // As a new one it is made a member when it would vote.
     cluster.add(3).await;
     until("it does not grow", async || {
@@ -210,7 +216,7 @@ async fn a_replica_that_lost_what_it_acked_does_not_vote_before_it_has_it_again(
         group.is_some_and(|group| group.is_young())
     };
     until("its loss is not noticed", async || young(&cluster)).await;
-    assert!(cluster.service(lost).voter(FIRST).await.is_err());
+    abstains(cluster.service(lost)).await;
     until("it is not given its log", async || !young(&cluster)).await;
     writer.end(&client, bucket).await;
     cluster.stop().await;

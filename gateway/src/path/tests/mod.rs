@@ -27,6 +27,7 @@ use enfilade_core::api::root::{Addresses, Birth, RootCommand, RootReply};
 use enfilade_core::call::{Answer, Call};
 use enfilade_core::env::Env;
 use enfilade_core::testing::{FaultyMetadata, pace};
+pub(crate) use enfilade_placement::seed::noise;
 use enfilade_placement::{
     BucketId, ChainId, ClusterId, DriveId, EnclosureId, Generation, Incarnation, Profile,
     RequestId, Stamp, Volume,
@@ -350,13 +351,6 @@ pub(crate) fn pieces(bytes: &[u8], piece: usize) -> Body {
         .chunks(piece.max(1))
         .map(|piece| Ok(Bytes::copy_from_slice(piece)));
     stream::iter(pieces.collect::<Vec<_>>()).boxed()
-}
-
-/// Bytes that differ everywhere.
-pub(crate) fn noise(len: usize, seed: u64) -> Vec<u8> {
-    let mut random = enfilade_placement::seed::SplitMix64::new(seed);
-    let words = std::iter::repeat_with(move || random.bits().to_le_bytes());
-    words.flatten().take(len).collect()
 }
 
 /// A profile with small units.

@@ -132,9 +132,7 @@ impl Upload {
 }
 
 pub(crate) fn noise(len: usize, seed: u64) -> Bytes {
-    let mut random = enfilade_placement::seed::SplitMix64::new(seed);
-    let words = std::iter::repeat_with(move || random.bits().to_le_bytes());
-    words.flatten().take(len).collect::<Vec<u8>>().into()
+    enfilade_placement::seed::noise(len, seed).into()
 }
 
 /// The bytes that the gateway has written as blobs, inline or on drives.

@@ -255,6 +255,7 @@ async fn a_flood_of_logins_ends_only_its_own_sessions() {
     let root = Browser::of(&admin, &admin.credentials).await;
     let key = add_user(&admin, "alice", None).await;
     let first = Browser::of(&admin, &key).await;
+    tokio::time::advance(std::time::Duration::from_secs(1)).await;
     for _ in 0..1024 {
         Browser::of(&admin, &key).await;
     }

@@ -206,7 +206,7 @@ async fn populate(admin: &Arc<Admin>, folder: &Path) {
         enclosure: EnclosureId::new(1),
         slot: 0,
         capacity: 1 << 40,
-        generation: Generation::new(1),
+        generation: Generation::new(0),
     };
     let bucket = RootCommand::CreateBucket {
         name: "photos".to_owned(),

@@ -143,7 +143,7 @@ async fn a_file_system_that_is_full_stays_readable_and_recovers_when_there_is_ro
 
     // Somebody else takes the rest, for a while. Nothing that was acked suffers.
     let ballast = mount.fill();
-    assert!(bay.append(acked + 1).await.is_err());
+    assert_eq!(bay.append(acked + 1).await, Err(ShardError::Full));
     std::fs::remove_file(ballast).unwrap();
     bay.fill(&mut acked).await;
     for blob in 1..=acked {

@@ -159,7 +159,14 @@ async fn a_drive_that_is_unplugged_is_gone_and_comes_back_under_a_new_generation
         drives.any(|drive| drive.state == DriveState::Gone && drive.capacity > 0)
     };
     eventually(async || hall.root.beats().iter().any(gone)).await;
-    assert!(hall.append(0, 2).await.is_err());
+    let refused = hall.append(0, 2).await;
+    assert!(
+        matches!(
+            refused,
+            Err(ShardError::NotHere(_) | ShardError::DriveFailed(_))
+        ),
+        "{refused:?}"
+    );
     // An empty folder, as of a file system that is not mounted, is never initialised.
     std::fs::create_dir(&place).unwrap();
     let beats = hall.root.beats().len();

@@ -215,6 +215,9 @@ fn a_copy_on_another_file_system_is_told_from_the_drive() {
     let opened = FileDrive::open(&path, DriveId::new(5));
     // Where the system does not tell, nothing is compared.
     assert_eq!(opened.is_ok(), here == 0, "{opened:?}");
+    let copied = refuse_copy(&path, &elsewhere, uuid);
+    assert!(matches!(copied, Err(OpenError::Copy { .. })), "{copied:?}");
+    refuse_copy(&path, &elsewhere, elsewhere.file_system).unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]

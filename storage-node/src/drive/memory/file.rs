@@ -32,14 +32,20 @@ fn size(len: u64) -> usize {
     usize::try_from(len).unwrap_or(usize::MAX)
 }
 
+/// Unlike `resize`, this is fast without optimisation.
+fn set_len(bytes: &mut Vec<u8>, len: usize) {
+    bytes.truncate(len);
+    bytes.append(&mut vec![0; len - bytes.len()]);
+}
+
 impl Change {
     pub(super) fn apply(&self, bytes: &mut Vec<u8>) {
         match self {
-            Self::SetLen(len) => bytes.resize(size(*len), 0),
+            Self::SetLen(len) => set_len(bytes, size(*len)),
             Self::Write(offset, new) => {
                 let at = size(*offset);
                 if bytes.len() < at + new.len() {
-                    bytes.resize(at + new.len(), 0);
+                    set_len(bytes, at + new.len());
                 }
                 bytes[at..at + new.len()].copy_from_slice(new);
             }

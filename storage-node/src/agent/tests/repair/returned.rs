@@ -1,7 +1,7 @@
 //! Drives that come back after they were given up (PROTOCOLS 26).
 
 use enfilade_core::api::record::{Blob, Layout, Place};
-use enfilade_core::api::root::{LedgerRange, RootCommand};
+use enfilade_core::api::root::{LedgerRange, RootCommand, RootRefusal};
 use enfilade_core::testing::until;
 use enfilade_placement::EnclosureState;
 
@@ -79,7 +79,7 @@ async fn a_drive_that_came_back_counts_when_it_holds_what_it_should_and_not_befo
         generation,
     };
     let early = ward.metadata.root(RequestId::new(1), early).await.unwrap();
-    assert!(early.is_err(), "{early:?}");
+    assert_eq!(early, Err(RootRefusal::DriveInDoubt(DriveId::new(4))));
     for (number, drive) in away {
         let station = open(&ward.metadata, &ward.nodes, number, drive).await;
         ward.stations.insert(number, station);
