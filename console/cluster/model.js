@@ -1,4 +1,5 @@
-// The objects of the admin API that the cluster pages read (docs/reference/admin-api.md), and their display.
+// The objects of the admin API that the cluster pages read (docs/reference/admin-api.md), and their
+// display.
 
 import { capitalized } from "../lib/format.js";
 import { badge } from "../lib/ui.js";
