@@ -16,7 +16,9 @@ use super::runner::Shared;
 use super::schedule::{self, Claim};
 use super::state::{TaskState, printable};
 use super::task::{LEASE, Lease, Position};
-use super::{Handler, JobError, JobSpec, JobState, MoveAction, Shape, TaskContext, shortfall_key};
+use super::{
+    DynHandler, JobError, JobSpec, JobState, MoveAction, Shape, TaskContext, shortfall_key,
+};
 use crate::store::targets::Targets;
 
 /// The interval at which a changed cursor or progress is stored, which renews the lease.
@@ -128,15 +130,15 @@ async fn acquire(
     })
 }
 
-async fn perform(task: &TaskContext, handler: &dyn Handler) -> Result<(), JobError> {
+async fn perform(task: &TaskContext, handler: &dyn DynHandler) -> Result<(), JobError> {
     match task.row == task.job.id {
-        true => handler.run(task).await,
+        true => handler.run_boxed(task).await,
         false => end_job(task, handler).await,
     }
 }
 
 /// Closes the tasks of a job that is complete or has failed, and stores its result.
-async fn end_job(task: &TaskContext, handler: &dyn Handler) -> Result<(), JobError> {
+async fn end_job(task: &TaskContext, handler: &dyn DynHandler) -> Result<(), JobError> {
     let (store, id) = (task.store(), task.job.id);
     let metadata = &*store.metadata;
     let current = async || {
@@ -159,7 +161,7 @@ async fn end_job(task: &TaskContext, handler: &dyn Handler) -> Result<(), JobErr
         journal::await_recorded(metadata.work(), &*store.env.clock, None).await?;
     }
     if failure.is_none() {
-        match handler.finish(store).await {
+        match handler.finish_boxed(store).await {
             Err(JobError::Failed(cause)) => failure = Some(printable(&cause)),
             result => result?,
         }

@@ -26,10 +26,10 @@ mod state;
 mod statuses;
 mod task;
 
-use async_trait::async_trait;
 use enfilade_core::api::document::DocumentKey;
 use enfilade_core::api::work::Queue;
 use enfilade_placement::BucketId;
+use futures::future::BoxFuture;
 
 pub(crate) use self::catalog::replace;
 pub use self::catalog::{
@@ -73,17 +73,34 @@ pub(crate) enum Shape {
 }
 
 /// Looks up the handler of a job.
-pub(crate) type Handlers = fn(&JobSpec) -> Option<Box<dyn Handler>>;
+pub(crate) type Handlers = fn(&JobSpec) -> Option<Box<dyn DynHandler>>;
 
 /// The work of one kind of job.
-#[async_trait]
 pub(crate) trait Handler: Send + Sync {
     /// Runs one task. `Ok` means that the task is done, or that a queue has nothing due. The
     /// future is dropped when the lease is lost or the job is paused.
-    async fn run(&self, task: &TaskContext) -> Result<(), JobError>;
+    fn run(&self, task: &TaskContext) -> impl Future<Output = Result<(), JobError>> + Send;
 
     /// Runs at least once, under a lease, after all tasks have succeeded and were closed.
-    async fn finish(&self, _store: &Store) -> Result<(), JobError> {
-        Ok(())
+    fn finish(&self, _store: &Store) -> impl Future<Output = Result<(), JobError>> + Send {
+        async { Ok(()) }
+    }
+}
+
+/// A [`Handler`] as a trait object. With `async_trait` on each handler, its lifetime bounds would
+/// make the compiler prove the whole store `Send` again for each, which doubles the time to check
+/// this crate.
+pub(crate) trait DynHandler: Send + Sync {
+    fn run_boxed<'a>(&'a self, task: &'a TaskContext) -> BoxFuture<'a, Result<(), JobError>>;
+    fn finish_boxed<'a>(&'a self, store: &'a Store) -> BoxFuture<'a, Result<(), JobError>>;
+}
+
+impl<H: Handler> DynHandler for H {
+    fn run_boxed<'a>(&'a self, task: &'a TaskContext) -> BoxFuture<'a, Result<(), JobError>> {
+        Box::pin(self.run(task))
+    }
+
+    fn finish_boxed<'a>(&'a self, store: &'a Store) -> BoxFuture<'a, Result<(), JobError>> {
+        Box::pin(self.finish(store))
     }
 }

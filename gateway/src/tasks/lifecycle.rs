@@ -5,7 +5,6 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use enfilade_core::api::command::{KeyOp, Position, Refusal, Versioning};
 use enfilade_core::api::document::DocumentKey;
 use enfilade_core::api::key::ObjectKey;
@@ -16,7 +15,7 @@ use enfilade_core::api::work::ScannedVersion;
 use enfilade_placement::{BucketId, Stamp};
 use parking_lot::Mutex;
 
-use crate::jobs::{self, Handler, JobError, JobSpec, TaskContext};
+use crate::jobs::{self, DynHandler, Handler, JobError, JobSpec, TaskContext};
 use crate::store::rules::day;
 use crate::store::rules::lifecycle::action::Calendar;
 use crate::store::rules::lifecycle::{Destination, KIND, Lifecycle};
@@ -33,13 +32,12 @@ const FAILURES_MAX: u32 = 32;
 const SETTLING: Duration = Duration::from_secs(1);
 
 /// The handler of [`JobSpec::Lifecycle`].
-pub(crate) fn handler(spec: &JobSpec) -> Option<Box<dyn Handler>> {
+pub(crate) fn handler(spec: &JobSpec) -> Option<Box<dyn DynHandler>> {
     (*spec == JobSpec::Lifecycle).then(|| Box::new(LifecycleJob) as _)
 }
 
 struct LifecycleJob;
 
-#[async_trait]
 impl Handler for LifecycleJob {
     async fn run(&self, task: &TaskContext) -> Result<(), JobError> {
         let store = task.store();

@@ -10,7 +10,7 @@ use enfilade_core::api::residency::RemoteId;
 use enfilade_core::api::work::{Item, OutboxEntry, Queue, TaskOp};
 use enfilade_remote::RemoteError;
 
-use crate::jobs::{Handler, JobError, JobSpec, TaskContext};
+use crate::jobs::{DynHandler, Handler, JobError, JobSpec, TaskContext};
 use crate::store::config::BucketConfig;
 use crate::store::event::Event;
 use crate::store::remotes;
@@ -32,7 +32,7 @@ pub fn refers_to(documents: &Documents, remote: RemoteId) -> Option<String> {
 }
 
 /// The handler of a webhook's queue.
-pub(crate) fn handler(spec: &JobSpec) -> Option<Box<dyn Handler>> {
+pub(crate) fn handler(spec: &JobSpec) -> Option<Box<dyn DynHandler>> {
     match *spec {
         JobSpec::Queue(Queue::Notifications(remote)) => Some(Box::new(Drainer(remote))),
         _ => None,
@@ -52,7 +52,6 @@ fn rejects_event(error: &RemoteError) -> bool {
 
 struct Drainer(RemoteId);
 
-#[async_trait::async_trait]
 impl Handler for Drainer {
     async fn run(&self, task: &TaskContext) -> Result<(), JobError> {
         let store = task.store();

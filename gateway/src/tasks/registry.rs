@@ -1,6 +1,6 @@
 //! The table of handlers.
 
-use crate::jobs::{Handler, Handlers, JobSpec};
+use crate::jobs::{DynHandler, Handlers, JobSpec};
 use crate::tasks::{
     extraction, import, inline, lifecycle, notification, reencode, replication, tiering,
 };
@@ -20,6 +20,6 @@ const LOOKUPS: [Handlers; 11] = [
 ];
 
 /// The handler of a job.
-pub(crate) fn handler(spec: &JobSpec) -> Option<Box<dyn Handler>> {
+pub(crate) fn handler(spec: &JobSpec) -> Option<Box<dyn DynHandler>> {
     LOOKUPS.iter().find_map(|lookup| lookup(spec))
 }

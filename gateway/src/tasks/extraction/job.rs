@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use enfilade_core::api::key::ObjectKey;
 use enfilade_core::api::root::Bucket;
@@ -10,7 +9,7 @@ use enfilade_core::api::work::{Item, OutboxEntry, Queue, ScannedVersion, TaskOp}
 use enfilade_placement::BucketId;
 
 use super::version::settle;
-use crate::jobs::{self, Handler, JobError, JobSpec, ScanOptions, TaskContext};
+use crate::jobs::{self, DynHandler, Handler, JobError, JobSpec, ScanOptions, TaskContext};
 use crate::store::rules::extraction::{KIND, Setting, Step};
 use crate::tasks::tiering::find_bucket;
 
@@ -25,7 +24,7 @@ const SHORT_QUEUE: u64 = 100_000;
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 /// The handler of a job for which [`JobSpec::is_extraction`] holds.
-pub(crate) fn handler(spec: &JobSpec) -> Option<Box<dyn Handler>> {
+pub(crate) fn handler(spec: &JobSpec) -> Option<Box<dyn DynHandler>> {
     let scan = |bucket, step| Box::new(BucketScan { bucket, step });
     match *spec {
         JobSpec::Extract { bucket } => Some(scan(bucket, Step::Extract)),
@@ -41,7 +40,6 @@ struct BucketScan {
     step: Step,
 }
 
-#[async_trait]
 impl Handler for BucketScan {
     async fn run(&self, task: &TaskContext) -> Result<(), JobError> {
         let store = task.store();
@@ -85,7 +83,6 @@ impl Handler for BucketScan {
 /// Delivers the queue of new versions, or that of the versions that could not be read.
 struct Drainer(Queue);
 
-#[async_trait]
 impl Handler for Drainer {
     async fn run(&self, task: &TaskContext) -> Result<(), JobError> {
         self.repair_overflow(task).await?;

@@ -1,6 +1,5 @@
 //! The job that lists a source bucket into records.
 
-use async_trait::async_trait;
 use enfilade_core::api::command::{ImportAs, KeyOp, Versioning};
 use enfilade_core::api::document::{DocumentEdit, DocumentKey, OBJECT_LOCK};
 use enfilade_core::api::extension::StoredClass;
@@ -15,14 +14,16 @@ use super::Parameters;
 use super::keys::{KeyGrouper, SourceKey, VERSIONS_MAX};
 use super::protection::{self, Defaults};
 use super::version::{Source, classify};
-use crate::jobs::{self, Handler, JobError, JobSpec, MoveAction, Progress, READ_ONLY, TaskContext};
+use crate::jobs::{
+    self, DynHandler, Handler, JobError, JobSpec, MoveAction, Progress, READ_ONLY, TaskContext,
+};
 use crate::store::{Change, Store, class};
 
 /// The most keys that are imported at once.
 const KEYS_IN_FLIGHT_MAX: usize = 32;
 
 /// The handler of an import.
-pub(crate) fn handler(spec: &JobSpec) -> Option<Box<dyn Handler>> {
+pub(crate) fn handler(spec: &JobSpec) -> Option<Box<dyn DynHandler>> {
     let (source, skip_unreadable, accept_loss) = match *spec {
         JobSpec::Import { source, .. } => (source, false, false),
         JobSpec::ImportPreview {
@@ -95,7 +96,6 @@ impl ImportJob {
     }
 }
 
-#[async_trait]
 impl Handler for ImportJob {
     async fn run(&self, task: &TaskContext) -> Result<(), JobError> {
         let client = task.store().remotes.bucket(self.parameters.source).await?;

@@ -1,6 +1,5 @@
 //! The scan that finds cold inline blobs, and the move of one blob.
 
-use async_trait::async_trait;
 use enfilade_core::api::extension::{Amendment, NewContent};
 use enfilade_core::api::key::ObjectKey;
 use enfilade_core::api::query::BlobAt;
@@ -12,7 +11,7 @@ use futures::{StreamExt as _, stream};
 
 use super::MOVED_MIN;
 use crate::jobs::relocation::{Redundancy, Relocation};
-use crate::jobs::{Handler, JobError, JobSpec, ScanOptions, TaskContext};
+use crate::jobs::{DynHandler, Handler, JobError, JobSpec, ScanOptions, TaskContext};
 use crate::path::digest::crc64::Crc64;
 use crate::store::rules::inline::{cold_days, cutoff_ms};
 use crate::store::targets::{Obstacle, Route};
@@ -30,7 +29,7 @@ const OPTIONS: ScanOptions = ScanOptions {
 const INLINE_PART_MAX: u64 = 256 << 10;
 
 /// The handler of the standing and the submitted job.
-pub(crate) fn handler(spec: &JobSpec) -> Option<Box<dyn Handler>> {
+pub(crate) fn handler(spec: &JobSpec) -> Option<Box<dyn DynHandler>> {
     let (bucket, days) = match spec {
         JobSpec::Inline => (None, None),
         JobSpec::MoveInline { bucket, days, .. } => (*bucket, Some(*days)),
@@ -50,7 +49,6 @@ struct InlineJob {
     dry_run: bool,
 }
 
-#[async_trait]
 impl Handler for InlineJob {
     async fn run(&self, task: &TaskContext) -> Result<(), JobError> {
         let view = &task.store().view;

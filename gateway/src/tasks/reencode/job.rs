@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use enfilade_core::api::class::BucketStorage;
 use enfilade_core::api::extension::StoredClass;
@@ -13,14 +12,14 @@ use enfilade_core::api::work::{Item, OutboxEntry, Queue, ScannedVersion};
 use enfilade_placement::{BucketId, VolumeKind};
 
 use super::{class_of, is_convertible, move_to_class, needs_rewrite};
-use crate::jobs::{Handler, JobError, JobSpec, TaskContext};
+use crate::jobs::{DynHandler, Handler, JobError, JobSpec, TaskContext};
 use crate::tasks::tiering::{find_bucket, reload};
 
 /// The most moves of one version whose class keeps changing.
 const ATTEMPTS_MAX: usize = 4;
 
 /// The handler of a conversion, or of the queue of late writes.
-pub(crate) fn handler(spec: &JobSpec) -> Option<Box<dyn Handler>> {
+pub(crate) fn handler(spec: &JobSpec) -> Option<Box<dyn DynHandler>> {
     match spec.clone() {
         JobSpec::Reencode { bucket, class, all } => {
             let class = StoredClass {
@@ -42,7 +41,6 @@ struct Conversion {
     all: bool,
 }
 
-#[async_trait]
 impl Handler for Conversion {
     async fn run(&self, task: &TaskContext) -> Result<(), JobError> {
         let store = task.store();
@@ -106,7 +104,6 @@ impl Conversion {
 /// Converts the versions that were committed in a class that their bucket had left.
 struct LateWrites;
 
-#[async_trait]
 impl Handler for LateWrites {
     async fn run(&self, task: &TaskContext) -> Result<(), JobError> {
         task.store().view.refresh().await?;

@@ -35,7 +35,6 @@ struct Plan {
     cleared: Vec<RemoteId>,
 }
 
-#[async_trait::async_trait]
 impl Handler for Backfill {
     async fn run(&self, task: &TaskContext) -> Result<(), JobError> {
         let store = task.store();

@@ -19,7 +19,7 @@ use enfilade_placement::BucketId;
 
 pub(crate) use self::refusal::Response;
 pub use self::sharing::overlaps;
-use crate::jobs::{Handler, JobSpec};
+use crate::jobs::{DynHandler, JobSpec};
 use crate::store::config::BucketConfig;
 use crate::store::remotes::{self, Remote};
 pub use crate::store::rules::replication::{Rule, Rules};
@@ -63,7 +63,7 @@ pub fn refers_to(documents: &Documents, remote: RemoteId) -> Option<String> {
 }
 
 /// The handler of a replication queue or a backfill.
-pub(crate) fn handler(spec: &JobSpec) -> Option<Box<dyn Handler>> {
+pub(crate) fn handler(spec: &JobSpec) -> Option<Box<dyn DynHandler>> {
     match *spec {
         JobSpec::Queue(Queue::Replication(remote)) => Some(Box::new(queue::Drainer(remote))),
         JobSpec::Backfill {

@@ -29,7 +29,6 @@ const INHERITED: &str = "this cluster is a copy, and the rule is its original's;
 
 pub(super) struct Drainer(pub(super) RemoteId);
 
-#[async_trait::async_trait]
 impl Handler for Drainer {
     async fn run(&self, task: &TaskContext) -> Result<(), JobError> {
         self.repair_overflow(task).await?;

@@ -2,7 +2,6 @@
 
 use std::collections::HashSet;
 
-use async_trait::async_trait;
 use enfilade_core::api::command::Refusal;
 use enfilade_core::api::extension::Amendment;
 use enfilade_core::api::key::ObjectKey;
@@ -20,7 +19,7 @@ use super::manifest::{BucketDescription, Manifest};
 use super::recover::Follower;
 use super::sweep::Sweep;
 use super::{Goal, Local, contended, place, reload, sync_manifest};
-use crate::jobs::{Handler, JobError, JobSpec, TaskContext};
+use crate::jobs::{DynHandler, Handler, JobError, JobSpec, TaskContext};
 use crate::path::types::TierError;
 use crate::store::tier::format::{self, Component};
 use crate::store::tier::is_ours;
@@ -28,7 +27,7 @@ use crate::store::tier::read::BlockReader;
 use crate::store::{AMENDMENTS_MAX, Change};
 
 /// The handler of an audit or a sweep.
-pub(crate) fn handler(spec: &JobSpec) -> Option<Box<dyn Handler>> {
+pub(crate) fn handler(spec: &JobSpec) -> Option<Box<dyn DynHandler>> {
     match *spec {
         JobSpec::Audit { tier, deep, repair } => Some(Box::new(Audit { tier, deep, repair })),
         JobSpec::Sweep { tier, repair } => Some(Box::new(Sweep { tier, repair })),
@@ -42,7 +41,6 @@ struct Audit {
     repair: bool,
 }
 
-#[async_trait]
 impl Handler for Audit {
     async fn run(&self, task: &TaskContext) -> Result<(), JobError> {
         if self.repair {

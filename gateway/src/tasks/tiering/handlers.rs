@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use enfilade_core::api::key::ObjectKey;
 use enfilade_core::api::residency::{RemoteId, Restore};
@@ -12,7 +11,7 @@ use super::inventory::{has_lasting, outlives_release};
 use super::locks::{apply_lift, is_locked_on_tier};
 use super::upload::put_verified;
 use super::{Goal, find_bucket, moves, place, reload, rules, sync_manifest};
-use crate::jobs::{Handler, JobError, JobSpec, TaskContext};
+use crate::jobs::{DynHandler, Handler, JobError, JobSpec, TaskContext};
 use crate::store::tier::format::{Component, delete_copy};
 
 /// The reason why a released copy stays on its tier.
@@ -20,7 +19,7 @@ const LOCKED_ON_TIER: &str =
     "kept under a former owner's retention or legal hold; run `enfilade tier recover`";
 
 /// The handler of a move, or of a queue of manifests, garbage or recalls.
-pub(crate) fn handler(spec: &JobSpec) -> Option<Box<dyn Handler>> {
+pub(crate) fn handler(spec: &JobSpec) -> Option<Box<dyn DynHandler>> {
     match spec.clone() {
         JobSpec::Queue(Queue::Manifests(tier)) => Some(Box::new(Manifests(tier))),
         JobSpec::Queue(Queue::Garbage(tier)) => Some(Box::new(Garbage(tier))),
@@ -94,7 +93,6 @@ impl Manifests {
     }
 }
 
-#[async_trait]
 impl Handler for Manifests {
     async fn run(&self, task: &TaskContext) -> Result<(), JobError> {
         // A failed entry would be acknowledged, and leave the tier with a stale description.
@@ -111,7 +109,6 @@ impl Handler for Manifests {
 /// Deletes released copies once no read or metadata backup can need them.
 struct Garbage(RemoteId);
 
-#[async_trait]
 impl Handler for Garbage {
     async fn run(&self, task: &TaskContext) -> Result<(), JobError> {
         let remotes = &task.store().remotes;
@@ -172,7 +169,6 @@ impl Recalls {
     }
 }
 
-#[async_trait]
 impl Handler for Recalls {
     async fn run(&self, task: &TaskContext) -> Result<(), JobError> {
         let visit = |entry| Self::visit(task, entry);

@@ -1,6 +1,5 @@
 //! The job that premigrates, migrates or recalls versions on request.
 
-use async_trait::async_trait;
 use enfilade_core::api::record::{ObjectRecord, VersionKind};
 use enfilade_core::api::residency::{CopyState, RemoteCopy, RemoteId};
 use enfilade_core::api::root::Bucket;
@@ -11,7 +10,7 @@ use futures::TryStreamExt as _;
 
 use super::place::{PlaceOutcome, REQUIRED_LOCALLY, migrates};
 use super::{Goal, Local, Version, copy_in, fetch, find_bucket, rules};
-use crate::jobs::{Handler, JobError, JobSpec, MoveAction, Selection, TaskContext};
+use crate::jobs::{DynHandler, Handler, JobError, JobSpec, MoveAction, Selection, TaskContext};
 use crate::store::rules::tiering::is_resident;
 use crate::tasks::reencode::check_redundancy;
 
@@ -19,7 +18,7 @@ use crate::tasks::reencode::check_redundancy;
 const REQUIRED_REMOTELY: &str = "a tiering rule requires the copy on the tier";
 
 /// The handler of a move.
-pub(super) fn handler(spec: &JobSpec) -> Option<Box<dyn Handler>> {
+pub(super) fn handler(spec: &JobSpec) -> Option<Box<dyn DynHandler>> {
     match spec.clone() {
         JobSpec::Move {
             bucket,
@@ -161,7 +160,6 @@ async fn check_local(version: &Version<'_>) -> Result<(), JobError> {
     Ok(())
 }
 
-#[async_trait]
 impl Handler for Move {
     async fn run(&self, task: &TaskContext) -> Result<(), JobError> {
         let goal = self.goal()?;

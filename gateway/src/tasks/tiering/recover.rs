@@ -10,7 +10,6 @@ mod prune;
 use std::collections::HashSet;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use enfilade_core::api::command::{ImportAs, KeyOp, Refusal, Versioning};
 use enfilade_core::api::document::{DocumentEdit, DocumentKey, OBJECT_LOCK};
@@ -26,7 +25,7 @@ pub(super) use self::follow::Follower;
 use super::inventory::{self, Descriptions, ListedCopy, Releases, Verdict};
 use super::manifest::{BucketDescription, Manifest};
 use super::sync_manifest;
-use crate::jobs::{self, Handler, JobError, JobSpec, READ_ONLY, TaskContext};
+use crate::jobs::{self, DynHandler, Handler, JobError, JobSpec, READ_ONLY, TaskContext};
 use crate::store::tier::format::crc64;
 use crate::store::tier::is_ours;
 use crate::store::{Change, Store};
@@ -38,7 +37,7 @@ const CONFLICT: &str =
     "it would replace a version that this cluster holds; delete that and recover again";
 
 /// The handler of a recovery.
-pub(crate) fn handler(spec: &JobSpec) -> Option<Box<dyn Handler>> {
+pub(crate) fn handler(spec: &JobSpec) -> Option<Box<dyn DynHandler>> {
     match *spec {
         JobSpec::Recover { tier, dry_run } => Some(Box::new(Recover { tier, dry_run })),
         _ => None,
@@ -57,7 +56,6 @@ impl Recover {
     }
 }
 
-#[async_trait]
 impl Handler for Recover {
     async fn run(&self, task: &TaskContext) -> Result<(), JobError> {
         let store = task.store();

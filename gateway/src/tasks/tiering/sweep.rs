@@ -3,7 +3,6 @@
 //! A whole copy that is inherited may be the only copy of a version that the metadata lacks.
 //! Unless it has a tombstone, it is reported and never deleted.
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use enfilade_core::api::key::ObjectKey;
 use enfilade_core::api::residency::RemoteId;
@@ -23,7 +22,6 @@ pub(super) struct Sweep {
     pub(super) repair: bool,
 }
 
-#[async_trait]
 impl Handler for Sweep {
     async fn run(&self, task: &TaskContext) -> Result<(), JobError> {
         let store = task.store();

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use enfilade_core::api::key::{ObjectKey, RowPrefix};
 use enfilade_core::api::record::ObjectRecord;
 use enfilade_core::api::residency::{CopyState, Restore};
@@ -28,7 +27,6 @@ use crate::tasks::tiering::{
 /// Enforces the rules of all buckets, ends restores, and cleans up after abandoned transfers.
 pub(super) struct StandingPass;
 
-#[async_trait]
 impl Handler for StandingPass {
     async fn run(&self, task: &TaskContext) -> Result<(), JobError> {
         let select = |bucket: &Bucket, version: &ScannedVersion| {
@@ -68,7 +66,6 @@ pub(super) struct BucketPass {
     pub(super) dry_run: bool,
 }
 
-#[async_trait]
 impl Handler for BucketPass {
     async fn run(&self, task: &TaskContext) -> Result<(), JobError> {
         let Some(bucket) = find_bucket(task.store(), self.bucket).await? else {
@@ -112,7 +109,6 @@ impl Handler for BucketPass {
 /// Migrates the versions that the watermark controller has found to be the coldest.
 pub(super) struct SpillPass;
 
-#[async_trait]
 impl Handler for SpillPass {
     async fn run(&self, task: &TaskContext) -> Result<(), JobError> {
         let documents = task.store().view.documents();
@@ -148,7 +144,6 @@ impl Handler for SpillPass {
 /// Enforces the rules on new versions.
 pub(super) struct Placement;
 
-#[async_trait]
 impl Handler for Placement {
     async fn run(&self, task: &TaskContext) -> Result<(), JobError> {
         let visit = |entry: OutboxEntry| async move {

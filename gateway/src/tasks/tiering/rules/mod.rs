@@ -25,7 +25,7 @@ pub(crate) use self::enforce::promote;
 pub(crate) use self::goal::last_use_ms;
 pub use self::safeguards::{Allowance, forget_tier, warnings};
 pub(crate) use self::safeguards::{objection, read_only, record_expiry};
-use crate::jobs::{Handler, JobError, JobSpec};
+use crate::jobs::{DynHandler, JobError, JobSpec};
 pub use crate::path::watermarks::{Fill, Shortage, Watermarks};
 use crate::store::Store;
 pub use crate::store::rules::tiering::{KIND, Policy, Rule};
@@ -84,7 +84,7 @@ pub(crate) fn decides_class(store: &Store, bucket: &Bucket, key: &str) -> Result
 }
 
 /// The handler of a job, if it is one of this module's.
-pub(crate) fn handler(spec: &JobSpec) -> Option<Box<dyn Handler>> {
+pub(crate) fn handler(spec: &JobSpec) -> Option<Box<dyn DynHandler>> {
     Some(match spec.clone() {
         JobSpec::Tiering => Box::new(enforce::StandingPass),
         JobSpec::Spill => Box::new(enforce::SpillPass),

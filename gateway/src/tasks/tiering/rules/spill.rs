@@ -6,7 +6,6 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use enfilade_core::api::heartbeat::DriveReport;
 use enfilade_core::api::root::RootCommand;
 use enfilade_core::api::space;
@@ -49,7 +48,6 @@ impl OtherUsage {
 /// Watches the fill level, and runs rounds for as long as space is short.
 pub(super) struct Controller;
 
-#[async_trait]
 impl Handler for Controller {
     async fn run(&self, task: &TaskContext) -> Result<(), JobError> {
         let store = task.store();
@@ -108,7 +106,6 @@ async fn publish(store: &Store, marks: Watermarks, next: Option<Shortage>) -> Re
 /// Counts the data that would spill now under proposed watermarks.
 pub(super) struct Preview(pub(super) Watermarks);
 
-#[async_trait]
 impl Handler for Preview {
     async fn run(&self, task: &TaskContext) -> Result<(), JobError> {
         let silent = || JobError::Retry("no drive has reported its fill level yet".to_owned());

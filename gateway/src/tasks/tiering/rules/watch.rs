@@ -4,7 +4,6 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use enfilade_core::api::document::{DocumentKey, OBJECT_LOCK};
 use enfilade_core::api::residency::RemoteId;
 use enfilade_core::api::work::ScannedVersion;
@@ -29,7 +28,6 @@ const BUCKETS_MAX: usize = 5;
 
 pub(super) struct Watch;
 
-#[async_trait]
 impl Handler for Watch {
     async fn run(&self, task: &TaskContext) -> Result<(), JobError> {
         let (store, clock) = (task.store(), &task.store().env.clock);
