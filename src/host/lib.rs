@@ -1,4 +1,4 @@
-//! What every process and command needs of its host: configuration, credentials, files, the
+//! The host facilities of processes and commands: configuration, credentials, files, the
 //! security of connections, logs, and the observers of S3 requests.
 //!
 //! This crate is internal to the binary: its items may change in any release.

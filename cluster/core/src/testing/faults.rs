@@ -24,7 +24,7 @@ use crate::env::Env;
 /// to its [`Faults`].
 pub type FaultyMetadata = Client<Faults>;
 
-/// What happens to a write of a key.
+/// The fate of a write of a key.
 #[derive(Debug, Clone)]
 pub enum Turn {
     /// It is committed, but the response is lost.

@@ -15,9 +15,9 @@ const COSTLY_PAUSE_MAX: Duration = Duration::from_millis(500);
 
 /// The result of one poll: `true` and `Ok` end the wait.
 pub trait Observation {
-    /// What the wait returns.
+    /// The result of a successful wait.
     type Found;
-    /// What is reported if the wait fails.
+    /// The value that a failed wait reports.
     type Seen: Debug;
 
     /// Tells the two apart.
