@@ -8,6 +8,7 @@ use bytes::Bytes;
 use enfilade_placement::{
     BlobId, BucketId, EnclosureId, Epoch, PartitionId, Profile, RequestId, VolumeId,
 };
+use futures::future::BoxFuture;
 use openraft::BasicNode;
 
 use crate::api::command::{
@@ -34,32 +35,34 @@ const BATCH: usize = 512;
 ///
 /// # Errors
 /// When storage fails or a group cannot be initialized.
-pub async fn make_groups(
-    services: &[MetadataService],
-    members: &BTreeMap<EnclosureId, String>,
+pub fn make_groups<'a>(
+    services: &'a [MetadataService],
+    members: &'a BTreeMap<EnclosureId, String>,
     groups: u32,
-) -> io::Result<()> {
-    let voters: BTreeMap<u64, BasicNode> = members
-        .iter()
-        .map(|(id, address)| (u64::from(id.get()), BasicNode::new(address)))
-        .collect();
-    let first = FIRST_PARTITION.get() + 1;
-    for id in (first..first + groups).map(PartitionId::new) {
-        let mut held = Vec::new();
-        for service in services {
-            // An empty key range.
-            let nowhere = RowPrefix::of_bucket(BucketId::new(u64::MAX));
-            create(&*service.groups().parts.rows, id, &nowhere, Some(&nowhere))?;
-            held.push(service.groups().hold(id).await?);
+) -> BoxFuture<'a, io::Result<()>> {
+    Box::pin(async move {
+        let voters: BTreeMap<u64, BasicNode> = members
+            .iter()
+            .map(|(id, address)| (u64::from(id.get()), BasicNode::new(address)))
+            .collect();
+        let first = FIRST_PARTITION.get() + 1;
+        for id in (first..first + groups).map(PartitionId::new) {
+            let mut held = Vec::new();
+            for service in services {
+                // An empty key range.
+                let nowhere = RowPrefix::of_bucket(BucketId::new(u64::MAX));
+                create(&*service.groups().parts.rows, id, &nowhere, Some(&nowhere))?;
+                held.push(service.groups().hold(id).await?);
+            }
+            let leaders = u32::try_from(services.len().max(1)).unwrap_or(1);
+            let leader = usize::try_from(id.get() % leaders).unwrap_or(0);
+            if let Some(group) = held.get(leader) {
+                let begun = group.raft.initialize(voters.clone()).await;
+                begun.map_err(io::Error::other)?;
+            }
         }
-        let leaders = u32::try_from(services.len().max(1)).unwrap_or(1);
-        let leader = usize::try_from(id.get() % leaders).unwrap_or(0);
-        if let Some(group) = held.get(leader) {
-            let begun = group.raft.initialize(voters.clone()).await;
-            begun.map_err(io::Error::other)?;
-        }
-    }
-    Ok(())
+        Ok(())
+    })
 }
 
 /// Counts the additional groups whose leader has recent contact with a quorum.

@@ -6,6 +6,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
 use enfilade_crypto::tls;
+use futures::future::BoxFuture;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use http::{Response, StatusCode};
 use http_body::Frame;
@@ -83,49 +84,51 @@ impl Transport {
     }
 
     /// Sends a request once. The remote may be silent for `patience`.
-    pub(crate) async fn send(
+    pub(crate) fn send(
         &self,
         mut request: HttpRequest,
         patience: Duration,
-    ) -> Result<Reply, RemoteError> {
-        let host = request.uri().authority().map(ToString::to_string);
-        let host = host.unwrap_or_default();
-        let len = request.body().content_length();
-        let sends_body = matches!(request.method().as_str(), "PUT" | "POST");
-        let headers = request.headers_mut();
-        let agent = concat!("enfilade/", env!("CARGO_PKG_VERSION"));
-        headers.insert("user-agent", http::HeaderValue::from_static(agent));
-        if sends_body {
-            headers.entry("content-length").or_insert(len.into());
-        }
-        let accepts_markers = headers.contains_key(ACCEPT_MARKERS);
-        let is_success = |response: &Response<Incoming>| {
-            let marker = response.headers().get("x-amz-delete-marker");
-            let is_marker = matches!(response.status().as_u16(), 404 | 405)
-                && marker.is_some_and(|value| value == "true");
-            response.status().is_success() || (accepts_markers && is_marker)
-        };
-        let limit = patience + transfer_time(len);
-        let cause = match timeout(limit, self.0.request(request)).await {
-            Ok(Ok(response)) if is_success(&response) => {
-                return Ok(Reply::Success(response.map(|body| paced(body, patience))));
+    ) -> BoxFuture<'_, Result<Reply, RemoteError>> {
+        Box::pin(async move {
+            let host = request.uri().authority().map(ToString::to_string);
+            let host = host.unwrap_or_default();
+            let len = request.body().content_length();
+            let sends_body = matches!(request.method().as_str(), "PUT" | "POST");
+            let headers = request.headers_mut();
+            let agent = concat!("enfilade/", env!("CARGO_PKG_VERSION"));
+            headers.insert("user-agent", http::HeaderValue::from_static(agent));
+            if sends_body {
+                headers.entry("content-length").or_insert(len.into());
             }
-            Ok(Ok(response)) => {
-                return Ok(Reply::Failure(response.status(), summary(response).await));
-            }
-            Ok(Err(error)) => root_cause(&error),
-            Err(_) => format!("timed out after {} s", limit.as_secs()),
-        };
-        let hint = if cause.contains("UnknownIssuer") {
-            "; give its certificate authority with --ca-file"
-        } else if cause.contains("InvalidContentType") {
-            "; the server may not use TLS, so try http://"
-        } else {
-            ""
-        };
-        Err(RemoteError::Unavailable(format!(
-            "no response from {host}: {cause}{hint}"
-        )))
+            let accepts_markers = headers.contains_key(ACCEPT_MARKERS);
+            let is_success = |response: &Response<Incoming>| {
+                let marker = response.headers().get("x-amz-delete-marker");
+                let is_marker = matches!(response.status().as_u16(), 404 | 405)
+                    && marker.is_some_and(|value| value == "true");
+                response.status().is_success() || (accepts_markers && is_marker)
+            };
+            let limit = patience + transfer_time(len);
+            let cause = match timeout(limit, self.0.request(request)).await {
+                Ok(Ok(response)) if is_success(&response) => {
+                    return Ok(Reply::Success(response.map(|body| paced(body, patience))));
+                }
+                Ok(Ok(response)) => {
+                    return Ok(Reply::Failure(response.status(), summary(response).await));
+                }
+                Ok(Err(error)) => root_cause(&error),
+                Err(_) => format!("timed out after {} s", limit.as_secs()),
+            };
+            let hint = if cause.contains("UnknownIssuer") {
+                "; give its certificate authority with --ca-file"
+            } else if cause.contains("InvalidContentType") {
+                "; the server may not use TLS, so try http://"
+            } else {
+                ""
+            };
+            Err(RemoteError::Unavailable(format!(
+                "no response from {host}: {cause}{hint}"
+            )))
+        })
     }
 }
 

@@ -13,6 +13,7 @@ use enfilade_host::credentials::RootCredentials;
 use enfilade_host::layout::Layout;
 use enfilade_host::run_file::RunFile;
 use enfilade_host::transport::{Transport, certificate_link};
+use futures::future::BoxFuture;
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::body::Incoming;
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue};
@@ -216,29 +217,39 @@ impl AdminClient {
         matches!(sent, Ok(Ok((status, _))) if status.is_success())
     }
 
-    async fn send(&self, method: Method, path: &str, body: Bytes) -> Result<(StatusCode, Bytes)> {
-        let send = |headers| self.send_once(&method, path, body.clone(), headers);
-        let exchange = async {
-            let response = match &self.authentication {
-                Authentication::Signed(signer) => {
-                    let message = Message {
-                        method: &method,
-                        target: path,
-                        body: &body,
-                    };
-                    signer.exchange(message, self.confidential, send).await?
-                }
-                Authentication::Token(transport) => send(basic(&transport.credentials())?).await?,
+    fn send<'a>(
+        &'a self,
+        method: Method,
+        path: &'a str,
+        body: Bytes,
+    ) -> BoxFuture<'a, Result<(StatusCode, Bytes)>> {
+        Box::pin(async move {
+            let send = |headers| self.send_once(&method, path, body.clone(), headers);
+            let exchange = async {
+                let response = match &self.authentication {
+                    Authentication::Signed(signer) => {
+                        let message = Message {
+                            method: &method,
+                            target: path,
+                            body: &body,
+                        };
+                        signer.exchange(message, self.confidential, send).await?
+                    }
+                    Authentication::Token(transport) => {
+                        send(basic(&transport.credentials())?).await?
+                    }
+                };
+                let status = response.status();
+                let body = Limited::new(response.into_body(), RESPONSE_MAX)
+                    .collect()
+                    .await;
+                let body = body.map_err(|error| anyhow!("failed to read the response: {error}"))?;
+                Ok((status, body.to_bytes()))
             };
-            let status = response.status();
-            let body = Limited::new(response.into_body(), RESPONSE_MAX)
-                .collect()
-                .await;
-            let body = body.map_err(|error| anyhow!("failed to read the response: {error}"))?;
-            Ok((status, body.to_bytes()))
-        };
-        let response = timeout(REQUEST_TIMEOUT, exchange).await;
-        response.with_context(|| format!("request to the admin API at {} timed out", self.base))?
+            let response = timeout(REQUEST_TIMEOUT, exchange).await;
+            response
+                .with_context(|| format!("request to the admin API at {} timed out", self.base))?
+        })
     }
 
     async fn send_once(

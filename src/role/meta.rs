@@ -12,7 +12,8 @@ use enfilade_cluster::settings::Settings;
 use enfilade_core::api::MetadataClient;
 use enfilade_core::api::root::BootstrapParams;
 use enfilade_core::call::{Answer, Call};
-use enfilade_core::client::{ClientSettings, in_process, remote};
+use enfilade_core::client::in_process::{self, LocalService};
+use enfilade_core::client::{ClientSettings, remote};
 use enfilade_core::env::Env;
 use enfilade_core::wire::Peers;
 use enfilade_crypto::tls::peer::{Mode, PeerTls};
@@ -48,7 +49,7 @@ pub(crate) fn peers(
 
 /// A client for a process without replicas.
 pub(crate) fn remote_client(peers: Arc<Peers>, env: Env) -> Arc<dyn MetadataClient> {
-    Arc::new(remote::client(peers, env, ClientSettings::default()))
+    remote::shared(peers, env, ClientSettings::default())
 }
 
 impl Meta {
@@ -78,7 +79,7 @@ impl Meta {
 
     /// An in-process client of these replicas.
     pub(crate) fn client(&self) -> Arc<dyn MetadataClient> {
-        Arc::new(in_process::client(&self.service))
+        in_process::shared(Box::new(self.service.clone()))
     }
 
     /// Whether this process holds a replica of the root group.
@@ -99,7 +100,7 @@ impl Meta {
 }
 
 async fn holds_root(service: &MetadataService) -> bool {
-    let Ok(Answer::Groups(groups)) = service.call(&Call::Groups).await else {
+    let Ok(Answer::Groups(groups)) = LocalService::call(service, &Call::Groups).await else {
         return false;
     };
     let mut groups = groups.iter();

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -53,11 +54,15 @@ impl Supervisor {
     /// Spawns a worker on the current runtime. `factory` is called for the first run and again
     /// after each panic, so state shared between runs must stay valid if a run ends at any point.
     /// `name` is the `worker` label of the metrics; several instances may share it.
-    pub fn spawn<F, W>(&self, name: &'static str, factory: F)
+    pub fn spawn<F, W>(&self, name: &'static str, mut factory: F)
     where
         F: FnMut() -> W + Send + 'static,
         W: Future<Output = ()> + Send + 'static,
     {
+        self.spawn_boxed(name, Box::new(move || factory().boxed()));
+    }
+
+    fn spawn_boxed(&self, name: &'static str, factory: Factory) {
         // Export both series from the start, so that the first panic shows as an increase.
         update_restarting(name, 0);
         PANICS.with_label_values(&[name]).inc_by(0);
@@ -91,16 +96,16 @@ impl Drop for Supervisor {
     }
 }
 
+/// Creates one run of a worker.
+type Factory = Box<dyn FnMut() -> BoxFuture<'static, ()> + Send>;
+
 /// Runs a worker until it returns, or until `stop` is cancelled while it waits for a restart.
-async fn supervise<F, W>(
+async fn supervise(
     name: &'static str,
-    mut factory: F,
+    mut factory: Factory,
     clock: Arc<dyn Clock>,
     stop: CancellationToken,
-) where
-    F: FnMut() -> W,
-    W: Future<Output = ()>,
-{
+) {
     let mut backoff = BACKOFF_MIN;
     loop {
         let started = clock.now();

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use enfilade_placement::{EnclosureId, PartitionId, RequestId};
+use futures::future::BoxFuture;
 
 use super::MetadataService;
 use crate::api::Result;
@@ -28,53 +29,55 @@ impl MetadataService {
     /// [`MetadataError::Invalid`] if the folder holds another cluster, this replica is not an
     /// initial one, or it is empty while others are not. [`MetadataError::Unavailable`] if some
     /// replica was not reached in time; the cluster may then exist, and keeps trying to add it.
-    pub async fn bootstrap(
-        &self,
+    pub fn bootstrap<'a>(
+        &'a self,
         birth: BootstrapParams,
-        members: &BTreeMap<EnclosureId, String>,
-    ) -> Result<()> {
-        self.check_birth(&birth, members)?;
-        for (member, address) in members {
-            self.0.peers.learn_stored(*member, address);
-        }
-        let end = self.0.env.clock.now().saturating_add(BIRTH_MAX);
-        let storage = |error: std::io::Error| MetadataError::Unavailable(error.to_string());
-        let held = self.0.groups.get(PartitionId::ROOT);
-        if held.is_none_or(|held| held.is_blank()) {
-            self.check_unborn(&birth, end).await?;
-        }
-        let root = self
-            .0
-            .groups
-            .hold(PartitionId::ROOT)
-            .await
-            .map_err(storage)?;
-        self.0.peers.announce();
-        root.begin(&self.0.address).await?;
-        let voters = birth.replicas.clone();
-        self.enter(birth, end).await?;
-        let first = self
-            .0
-            .groups
-            .found(&self.0.address)
-            .await
-            .map_err(storage)?;
-        loop {
-            let complete = |group: &crate::raft::groups::Group| {
-                // Require a committed membership: an uncommitted one could be lost with this
-                // replica.
-                let state = group.metrics();
-                let members = state.committed_membership_config.membership();
-                voters
-                    .iter()
-                    .all(|v| members.voter_ids().any(|m| m == u64::from(v.get())))
-            };
-            if complete(&root) && complete(&first) {
-                return Ok(());
+        members: &'a BTreeMap<EnclosureId, String>,
+    ) -> BoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            self.check_birth(&birth, members)?;
+            for (member, address) in members {
+                self.0.peers.learn_stored(*member, address);
             }
-            self.look_again(end, "bootstrap could not reach every replica")
-                .await?;
-        }
+            let end = self.0.env.clock.now().saturating_add(BIRTH_MAX);
+            let storage = |error: std::io::Error| MetadataError::Unavailable(error.to_string());
+            let held = self.0.groups.get(PartitionId::ROOT);
+            if held.is_none_or(|held| held.is_blank()) {
+                self.check_unborn(&birth, end).await?;
+            }
+            let root = self
+                .0
+                .groups
+                .hold(PartitionId::ROOT)
+                .await
+                .map_err(storage)?;
+            self.0.peers.announce();
+            root.begin(&self.0.address).await?;
+            let voters = birth.replicas.clone();
+            self.enter(birth, end).await?;
+            let first = self
+                .0
+                .groups
+                .found(&self.0.address)
+                .await
+                .map_err(storage)?;
+            loop {
+                let complete = |group: &crate::raft::groups::Group| {
+                    // Require a committed membership: an uncommitted one could be lost with this
+                    // replica.
+                    let state = group.metrics();
+                    let members = state.committed_membership_config.membership();
+                    voters
+                        .iter()
+                        .all(|v| members.voter_ids().any(|m| m == u64::from(v.get())))
+                };
+                if complete(&root) && complete(&first) {
+                    return Ok(());
+                }
+                self.look_again(end, "bootstrap could not reach every replica")
+                    .await?;
+            }
+        })
     }
 
     fn check_birth(

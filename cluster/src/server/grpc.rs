@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use enfilade_placement::{EnclosureId, PartitionId};
+use futures::future::BoxFuture;
 use futures::{Stream, StreamExt};
 use openraft::alias::SnapshotOf;
 use openraft::raft::{AppendEntriesRequest, TransferLeaderRequest, VoteRequest};
@@ -55,27 +56,29 @@ impl MetadataService {
     ///
     /// # Errors
     /// When the listener fails.
-    pub async fn serve(&self, listener: TcpListener) -> io::Result<()> {
-        let (port, clock) = (Port::Metadata, Arc::clone(&self.0.env.clock));
-        let acceptor = Acceptor::new(
-            listener,
-            port,
-            CONNECTIONS_MAX,
-            AUTHENTICATION_TIMEOUT,
-            clock,
-        );
-        let connections = futures::stream::unfold(acceptor, |acceptor| async {
-            Some((acceptor.accept().await, acceptor))
-        });
-        let tls = self.peers().identity().tls().cloned();
-        let handshakes = connections.map(move |connection| {
-            let tls = tls.clone();
-            async move { connections::Stream::accept_peer(connection, tls.as_ref()).await }
-        });
-        // One more than the limit, so that a full port still accepts and evicts.
-        let streams = handshakes.buffer_unordered(CONNECTIONS_MAX + 1);
-        self.serve_on(streams.filter_map(|stream| async { stream.map(Ok::<_, io::Error>) }))
-            .await
+    pub fn serve(&self, listener: TcpListener) -> BoxFuture<'_, io::Result<()>> {
+        Box::pin(async move {
+            let (port, clock) = (Port::Metadata, Arc::clone(&self.0.env.clock));
+            let acceptor = Acceptor::new(
+                listener,
+                port,
+                CONNECTIONS_MAX,
+                AUTHENTICATION_TIMEOUT,
+                clock,
+            );
+            let connections = futures::stream::unfold(acceptor, |acceptor| async {
+                Some((acceptor.accept().await, acceptor))
+            });
+            let tls = self.peers().identity().tls().cloned();
+            let handshakes = connections.map(move |connection| {
+                let tls = tls.clone();
+                async move { connections::Stream::accept_peer(connection, tls.as_ref()).await }
+            });
+            // One more than the limit, so that a full port still accepts and evicts.
+            let streams = handshakes.buffer_unordered(CONNECTIONS_MAX + 1);
+            self.serve_on(streams.filter_map(|stream| async { stream.map(Ok::<_, io::Error>) }))
+                .await
+        })
     }
 
     /// Serves a stream of connections of any type until the service is shut down.

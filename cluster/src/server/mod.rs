@@ -24,6 +24,7 @@ mod view;
 
 pub use enfilade_core::read;
 use enfilade_core::reports::qos;
+use futures::future::BoxFuture;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -136,23 +137,25 @@ impl MetadataService {
 
     /// Transfers leadership away, then stops the workers and replicas. Acknowledged writes are
     /// already durable.
-    pub async fn shutdown(&self) {
-        self.resign().await;
-        self.halt().await;
-        let Some(database) = self.0.rocks.clone() else {
-            return;
-        };
-        let close = move || {
-            let held = database.hold()?;
-            let rocks = held.rocks()?;
-            let closed = rocks.close();
-            rocks.stop_reclaiming();
-            closed
-        };
-        let closed = env::spawn_blocking(close).await;
-        if let Ok(Err(error)) = closed {
-            tracing::warn!(%error, "cannot record the clean shutdown of the metadata store");
-        }
+    pub fn shutdown(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            self.resign().await;
+            self.halt().await;
+            let Some(database) = self.0.rocks.clone() else {
+                return;
+            };
+            let close = move || {
+                let held = database.hold()?;
+                let rocks = held.rocks()?;
+                let closed = rocks.close();
+                rocks.stop_reclaiming();
+                closed
+            };
+            let closed = env::spawn_blocking(close).await;
+            if let Ok(Err(error)) = closed {
+                tracing::warn!(%error, "cannot record the clean shutdown of the metadata store");
+            }
+        })
     }
 
     /// Stops the workers and replicas without transferring leadership.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use enfilade_placement::{ClusterId, EnclosureId, Incarnation};
+use futures::future::BoxFuture;
 use tokio::sync::Mutex;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -135,27 +136,30 @@ impl MetadataService {
     ///
     /// # Errors
     /// When the settings are invalid or the folder is unusable.
-    pub async fn start(
+    pub fn start(
         settings: Settings,
         replica: Replica,
         peers: Arc<Peers>,
         env: Env,
-    ) -> std::result::Result<Self, StartError> {
-        settings.validate().map_err(StartError::Settings)?;
-        let dir = settings.dir.display().to_string();
-        let opened = async {
-            match Storage::open(settings.clone()).await {
-                Err(error) if is_corruption(&error) => {
-                    let db = settings.dir.join("db");
-                    rebuild::make_way(&db, error, (&peers, replica.id), &env).await?;
-                    Storage::open(settings).await
+    ) -> BoxFuture<'static, std::result::Result<Self, StartError>> {
+        Box::pin(async move {
+            settings.validate().map_err(StartError::Settings)?;
+            let dir = settings.dir.display().to_string();
+            let opened = async {
+                match Storage::open(settings.clone()).await {
+                    Err(error) if is_corruption(&error) => {
+                        let db = settings.dir.join("db");
+                        rebuild::make_way(&db, error, (&peers, replica.id), &env).await?;
+                        Storage::open(settings).await
+                    }
+                    opened => opened,
                 }
-                opened => opened,
-            }
-        };
-        let opened = opened.await;
-        let (storage, settings) = opened.map_err(|source| StartError::Storage { dir, source })?;
-        Self::start_on(storage, settings, replica, peers, env).await
+            };
+            let opened = opened.await;
+            let (storage, settings) =
+                opened.map_err(|source| StartError::Storage { dir, source })?;
+            Self::start_on(storage, settings, replica, peers, env).await
+        })
     }
 
     /// Like [`MetadataService::start`], on storage that is already open.

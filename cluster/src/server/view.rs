@@ -100,7 +100,7 @@ impl MetadataService {
         let client = in_process::client(&self);
         let mut quiet = (0, self.0.env.clock.now());
         let mut pause = self.0.settings.keeper.period;
-        let mut shortage = ShortageWatch::new(Arc::new(in_process::client(&self)));
+        let mut shortage = ShortageWatch::new(in_process::shared(Box::new(self.clone())));
         while self.pause(pause).await {
             pause = self.0.settings.keeper.period;
             let is_local = self.sees_root(&mut quiet);

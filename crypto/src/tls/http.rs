@@ -1,6 +1,7 @@
 //! A small http and https client for external services.
 
 use std::path::Path;
+use std::pin::Pin;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -64,7 +65,12 @@ impl HttpsClient {
         request: Request<Full<Bytes>>,
         max_len: usize,
     ) -> Result<Response<Bytes>, HttpError> {
-        let exchange = async {
+        let response = tokio::time::timeout(TIMEOUT, self.exchange(request, max_len)).await;
+        response.unwrap_or(Err(HttpError::Timeout))
+    }
+
+    fn exchange(&self, request: Request<Full<Bytes>>, max_len: usize) -> Exchange<'_> {
+        Box::pin(async move {
             let response = self.0.request(request).await;
             let (head, body) = response.map_err(|error| describe(&error))?.into_parts();
             match Limited::new(body, max_len).collect().await {
@@ -72,11 +78,12 @@ impl HttpsClient {
                 Err(error) if error.is::<LengthLimitError>() => Err(HttpError::TooLong(max_len)),
                 Err(error) => Err(describe(&*error)),
             }
-        };
-        let response = tokio::time::timeout(TIMEOUT, exchange).await;
-        response.unwrap_or(Err(HttpError::Timeout))
+        })
     }
 }
+
+/// Boxed, so that hyper's client is compiled here and not in each caller.
+type Exchange<'a> = Pin<Box<dyn Future<Output = Result<Response<Bytes>, HttpError>> + Send + 'a>>;
 
 /// Formats an error with its source chain, which hyper omits.
 fn describe(error: &(dyn std::error::Error + 'static)) -> HttpError {

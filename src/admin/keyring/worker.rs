@@ -17,6 +17,7 @@ use enfilade_core::workers::Supervisor;
 use enfilade_crypto::{DataKey, KeyId};
 use enfilade_placement::{Enclosure, EnclosureId, EnclosureState};
 use futures::StreamExt as _;
+use futures::future::BoxFuture;
 use tokio_util::sync::CancellationToken;
 
 use super::Custodian;
@@ -107,69 +108,71 @@ impl Custodian {
     }
 
     /// Fetches missing keys, generates one if that is due, and updates the manifest.
-    pub(super) async fn step(&self) -> Result<Step> {
-        let mut progress = self.progress.lock().await;
-        let view = self.metadata.watch_shared(0, Duration::ZERO).await?;
-        if view.level < Level::SECOND.get() {
-            return Ok(Step {
-                revision: view.revision,
-                settled: true,
-                stuck: false,
-            });
-        }
-        let (mut current, revision) = self.manifest().await?;
-        self.keyring.set_active(current.active);
-        if let Some(key) = &progress.candidate
-            && current.keys.iter().any(|entry| entry.id == key.secret.id())
-        {
-            self.hold(Keys::from([(key.secret.id(), key.clone())]));
-            progress.candidate = None;
-        }
-        let complete = self.fetch(&view, &current, &mut progress).await;
-        let stored = self.sync_files().await;
-        let held = self.held();
-
-        let mut next = current.clone();
-        next.adopt(&held);
-        self.abandon(&mut next, &held, complete, &mut progress);
-        for (enclosure, keys) in &stored {
-            next.record(&view, *enclosure, keys);
-        }
-        if self.is_due(&next, &held, &mut progress) {
-            next.activate(&view);
-        }
-        // The first key is generated only if a survey has shown that no earlier one exists.
-        let may_generate = complete || !next.keys.is_empty();
-        if let Some(creator) = stored
-            .keys()
-            .next()
-            .filter(|_| next.wants_key() && may_generate)
-        {
-            Self::announce(&mut next, *creator, &mut progress);
-        }
-        if next != current {
-            if self.publish(&next, revision).await? {
-                log_changes(&view, &current, &next);
+    pub(super) fn step(&self) -> BoxFuture<'_, Result<Step>> {
+        Box::pin(async move {
+            let mut progress = self.progress.lock().await;
+            let view = self.metadata.watch_shared(0, Duration::ZERO).await?;
+            if view.level < Level::SECOND.get() {
+                return Ok(Step {
+                    revision: view.revision,
+                    settled: true,
+                    stuck: false,
+                });
             }
-            current = self.manifest().await?.0;
+            let (mut current, revision) = self.manifest().await?;
             self.keyring.set_active(current.active);
-        }
-        let status = self.report(&view, &current);
-        let lost = |entry: &Entry| entry.used && !held.contains_key(&entry.id) && complete;
-        let live = view.topology.enclosures.values();
-        let live = live.filter(|one| one.state < EnclosureState::Down);
-        let recorded = stored.keys().all(|id| {
-            let mut expected = current.clone();
-            expected.record(&view, *id, &held.keys().copied().collect());
-            expected == current
-        });
-        Ok(Step {
-            revision: view.revision,
-            settled: status.active.is_some()
-                && !status.rotating
-                && status.keys.iter().all(|key| key.held_here)
-                && (recorded || !self.file_errors.lock().is_empty()),
-            stuck: current.keys.iter().any(lost) || live.count() < status.required_holders,
+            if let Some(key) = &progress.candidate
+                && current.keys.iter().any(|entry| entry.id == key.secret.id())
+            {
+                self.hold(Keys::from([(key.secret.id(), key.clone())]));
+                progress.candidate = None;
+            }
+            let complete = self.fetch(&view, &current, &mut progress).await;
+            let stored = self.sync_files().await;
+            let held = self.held();
+
+            let mut next = current.clone();
+            next.adopt(&held);
+            self.abandon(&mut next, &held, complete, &mut progress);
+            for (enclosure, keys) in &stored {
+                next.record(&view, *enclosure, keys);
+            }
+            if self.is_due(&next, &held, &mut progress) {
+                next.activate(&view);
+            }
+            // The first key is generated only if a survey has shown that no earlier one exists.
+            let may_generate = complete || !next.keys.is_empty();
+            if let Some(creator) = stored
+                .keys()
+                .next()
+                .filter(|_| next.wants_key() && may_generate)
+            {
+                Self::announce(&mut next, *creator, &mut progress);
+            }
+            if next != current {
+                if self.publish(&next, revision).await? {
+                    log_changes(&view, &current, &next);
+                }
+                current = self.manifest().await?.0;
+                self.keyring.set_active(current.active);
+            }
+            let status = self.report(&view, &current);
+            let lost = |entry: &Entry| entry.used && !held.contains_key(&entry.id) && complete;
+            let live = view.topology.enclosures.values();
+            let live = live.filter(|one| one.state < EnclosureState::Down);
+            let recorded = stored.keys().all(|id| {
+                let mut expected = current.clone();
+                expected.record(&view, *id, &held.keys().copied().collect());
+                expected == current
+            });
+            Ok(Step {
+                revision: view.revision,
+                settled: status.active.is_some()
+                    && !status.rotating
+                    && status.keys.iter().all(|key| key.held_here)
+                    && (recorded || !self.file_errors.lock().is_empty()),
+                stuck: current.keys.iter().any(lost) || live.count() < status.required_holders,
+            })
         })
     }
 

@@ -1,6 +1,7 @@
 //! The client for a process that hosts replicas. It calls the local service without serialization,
 //! and other replicas over gRPC when they lead.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -9,9 +10,9 @@ use enfilade_placement::EnclosureId;
 use super::batch::Batcher;
 use super::remote;
 use super::retry::{Client, ClientSettings, Transport};
-use crate::api::Result;
 use crate::api::error::MetadataError;
 use crate::api::root::RootView;
+use crate::api::{MetadataClient, Result};
 use crate::call::{Answer, Call};
 use crate::env::Env;
 use crate::wire::Peers;
@@ -47,11 +48,17 @@ pub struct Local {
 
 /// Creates a client for a service in this process.
 pub fn client(service: &(impl LocalService + Clone)) -> InProcess {
-    let local = Local {
-        service: Box::new(service.clone()),
-        batcher: Batcher::default(),
-    };
-    Client::new(local, service.env().clone(), ClientSettings::default())
+    boxed_client(Box::new(service.clone()))
+}
+
+/// Like [`client`], as a trait object whose methods are compiled here and not in the caller.
+pub fn shared(service: Box<dyn LocalService>) -> Arc<dyn MetadataClient> {
+    Arc::new(boxed_client(service))
+}
+
+fn boxed_client(service: Box<dyn LocalService>) -> InProcess {
+    let (env, batcher) = (service.env().clone(), Batcher::default());
+    Client::new(Local { service, batcher }, env, ClientSettings::default())
 }
 
 #[async_trait]

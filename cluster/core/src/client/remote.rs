@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use enfilade_placement::{EnclosureId, Incarnation, PartitionId};
-use futures::future::join_all;
+use futures::future::{BoxFuture, join_all};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tonic::{Code, ConnectError, Request, Response, Status};
@@ -15,10 +15,10 @@ use tonic::{Code, ConnectError, Request, Response, Status};
 use super::batch::Batcher;
 use super::in_process::lost;
 use super::retry::{Client, ClientSettings, Transport};
-use crate::api::Result;
 use crate::api::error::MetadataError;
 use crate::api::level::Level;
 use crate::api::root::RootView;
+use crate::api::{MetadataClient, Result};
 use crate::call::{Answer, Call};
 use crate::env::Env;
 use crate::wire::{Envelope, GrpcClient, Identity, Lane, Link, Peers, level_of, open};
@@ -36,6 +36,11 @@ pub struct Grpc {
 pub fn client(peers: Arc<Peers>, env: Env, settings: ClientSettings) -> Remote {
     let batcher = Batcher::default();
     Client::new(Grpc { peers, batcher }, env, settings)
+}
+
+/// Like [`client`], as a trait object whose methods are compiled here and not in the caller.
+pub fn shared(peers: Arc<Peers>, env: Env, settings: ClientSettings) -> Arc<dyn MetadataClient> {
+    Arc::new(client(peers, env, settings))
 }
 
 #[async_trait]
@@ -136,16 +141,18 @@ async fn receive<T: DeserializeOwned>(
 
 /// Returns the incarnation of each metadata service that responds. One that missed a restore
 /// reports an earlier incarnation (PROTOCOLS 9).
-pub async fn lives(peers: &Peers, limit: Duration) -> BTreeMap<EnclosureId, Incarnation> {
-    let identity = peers.identity();
-    let ask = async |peer: EnclosureId| {
-        let mut client = peers.client(peer, Lane::Calls).ok()?;
-        let request = identity.request(identity.seal(PartitionId::ROOT, &Call::Groups));
-        let answer = tokio::time::timeout(limit, client.call(request)).await;
-        Some((peer, identity.life_of(&answer.ok()?)?))
-    };
-    let asked = join_all(peers.known().into_iter().map(ask)).await;
-    asked.into_iter().flatten().collect()
+pub fn lives(peers: &Peers, limit: Duration) -> BoxFuture<'_, BTreeMap<EnclosureId, Incarnation>> {
+    Box::pin(async move {
+        let identity = peers.identity();
+        let ask = async |peer: EnclosureId| {
+            let mut client = peers.client(peer, Lane::Calls).ok()?;
+            let request = identity.request(identity.seal(PartitionId::ROOT, &Call::Groups));
+            let answer = tokio::time::timeout(limit, client.call(request)).await;
+            Some((peer, identity.life_of(&answer.ok()?)?))
+        };
+        let asked = join_all(peers.known().into_iter().map(ask)).await;
+        asked.into_iter().flatten().collect()
+    })
 }
 
 /// Records the replica addresses and the cluster level from a view.
