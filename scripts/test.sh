@@ -27,7 +27,7 @@ lane() {
 }
 
 all() {
-  local name status=0 cores chaos=() computing=(--lib --bins) lanes=()
+  local name status=0 cores wide waiting chaos=() computing=(--lib --bins)
   "$scripts/build.sh" test "$@" --no-run --message-format=json-render-diagnostics >"$logs/.built" \
     || return
   while read -r name; do
@@ -38,16 +38,17 @@ all() {
     esac
   done < <(sed -n 's/.*"target":{"kind":\["test"\][^}]*"name":"\([^"]*\)".*/\1/p' "$logs/.built")
   cores=$(nproc)
-  RUST_TEST_THREADS=${RUST_TEST_THREADS:-$((cores + 4))} lane e2e "$@" --test e2e &
-  lanes+=($!)
+  wide=${RUST_TEST_THREADS:-$((cores + 4))}
   export RUST_TEST_THREADS=${RUST_TEST_THREADS:-$((cores + 1))}
+  {
+    RUST_TEST_THREADS=$wide lane e2e "$@" --test e2e || status=$?
+    lane chaos "$@" "${chaos[@]}" || status=$?
+    exit "$status"
+  } &
+  waiting=$!
   lane computing "$@" "${computing[@]}" || status=$?
-  lane chaos "$@" "${chaos[@]}" &
-  lanes+=($!)
   lane doc "$@" --doc || status=$?
-  for name in "${lanes[@]}"; do
-    wait "$name" || status=$?
-  done
+  wait "$waiting" || status=$?
   return "$status"
 }
 
