@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, VecDeque};
 
 use enfilade_core::api::root::Bucket;
 use enfilade_core::api::work::{ScanCursor, ScanPage, ScanQuery, ScannedVersion};
+use parking_lot::Mutex;
 
+use super::task::hold_counts;
 use super::{JobError, TaskContext, lanes};
 
 /// The most versions of one page. A task holds one page in memory.
@@ -112,44 +114,58 @@ impl TaskContext {
             choices.push(choice);
         }
         cursors.extend(versions.last().map(|last| (len, last.cursor(bucket.id))));
-        let mut keys: Vec<VecDeque<(usize, (ScannedVersion, T))>> = Vec::new();
+        let mut keys: Vec<VecDeque<(usize, (usize, ScannedVersion, T))>> = Vec::new();
         for (index, (version, choice)) in versions.into_iter().zip(choices).enumerate() {
             let Some(choice) = choice else {
                 continue;
             };
             let lane = keys
                 .last_mut()
-                .filter(|lane| lane[0].1.0.key == version.key);
+                .filter(|lane| lane[0].1.1.key == version.key);
+            let item = (index, (index, version, choice));
             match lane {
-                Some(lane) => lane.push_back((index, (version, choice))),
-                None => keys.push(VecDeque::from([(index, (version, choice))])),
+                Some(lane) => lane.push_back(item),
+                None => keys.push(VecDeque::from([item])),
             }
         }
-        let step = |(version, choice): (ScannedVersion, T)| {
+        let held = &Mutex::new(BTreeMap::new());
+        let step = |(index, version, choice): (usize, ScannedVersion, T)| {
             let key = version.key.clone();
             let work = visit(bucket.clone(), version, choice);
             async move {
-                let object = || format!("{}/{key}", bucket.name);
-                match work.await {
-                    Err(JobError::Retry(cause)) if !self.job.is_standing() => {
-                        Err(JobError::Retry(format!("{}: {cause}", object())))
-                    }
-                    Err(JobError::Retry(cause) | JobError::Failed(cause)) => {
-                        self.count_failure(&object(), &cause);
-                        Ok(())
-                    }
-                    result => result,
-                }
+                let visit = async { self.settle(&bucket.name, &key, work.await) };
+                let (result, counts) = hold_counts(visit).await;
+                held.lock().insert(index, counts);
+                result
             }
         };
         let mut counted = 0;
         let reached = |index: usize| {
             if let Some(cursor) = cursors.remove(&index) {
                 self.advance(cursor);
-                self.progress(|progress| progress.scanned += (index - counted) as u64);
+                self.progress(|progress| {
+                    progress.scanned += (index - counted) as u64;
+                    let mut held = held.lock();
+                    let passed = held.extract_if(..index, |_, _| true);
+                    passed.for_each(|(_, counts)| progress.add(&counts));
+                });
                 counted = index;
             }
         };
         lanes::run(keys, len, width, &self.stop, step, reached).await
+    }
+
+    /// Counts the failure of a visit that the scan passes, and names the object in a retry.
+    fn settle(&self, bucket: &str, key: &str, visit: Result<(), JobError>) -> Result<(), JobError> {
+        match visit {
+            Err(JobError::Retry(cause)) if !self.job.is_standing() => {
+                Err(JobError::Retry(format!("{bucket}/{key}: {cause}")))
+            }
+            Err(JobError::Retry(cause) | JobError::Failed(cause)) => {
+                self.count_failure(&format!("{bucket}/{key}"), &cause);
+                Ok(())
+            }
+            result => result,
+        }
     }
 }

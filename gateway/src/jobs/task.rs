@@ -1,5 +1,6 @@
 //! A claimed task, as its handler sees it.
 
+use std::cell::RefCell;
 use std::cmp::Ordering;
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,6 +30,18 @@ pub(super) const LEASE: Duration = Duration::from_secs(10);
 /// The largest difference between the clocks of a gateway and a partition's leader at which
 /// versions still expire.
 const SKEW_MAX: Duration = Duration::from_secs(60);
+
+tokio::task_local! {
+    /// The skips and failures of the visit that is running; see [`hold_counts`].
+    static HELD: RefCell<Progress>;
+}
+
+/// Runs a visit, and returns its skips and failures instead of counting them. They count once the
+/// cursor has passed the version, because a retry visits it again until then.
+pub(super) async fn hold_counts<T>(visit: impl Future<Output = T>) -> (T, Progress) {
+    let visit = async { (visit.await, HELD.with(RefCell::take)) };
+    HELD.scope(RefCell::default(), visit).await
+}
 
 /// The part of a task that [`TaskContext::persist`] makes durable.
 #[derive(Clone, PartialEq, Eq)]
@@ -273,14 +286,23 @@ impl TaskContext {
 
     /// Counts an object that the job had to leave; see [`Progress::skip`].
     pub(crate) fn skip(&self, reason: impl std::fmt::Display) {
-        self.progress(|progress| progress.skip(1, reason));
+        self.count(|progress| progress.skip(1, &reason));
+    }
+
+    fn count(&self, change: impl Fn(&mut Progress)) {
+        if HELD
+            .try_with(|held| change(&mut held.borrow_mut()))
+            .is_err()
+        {
+            self.progress(change);
+        }
     }
 
     /// Counts and notes an object on which the job failed.
     pub(crate) fn count_failure(&self, object: &str, cause: &str) {
         let kind = self.job.record.spec.kind();
         tracing::warn!(kind, ?object, ?cause, "a job failed on an object");
-        self.progress(|progress| {
+        self.count(|progress| {
             progress.failed += 1;
             let text = format!("{object}: {cause}");
             match self.shape {

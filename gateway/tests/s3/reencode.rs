@@ -370,6 +370,26 @@ async fn a_conversion_waits_for_a_volume_that_survives_as_much_as_the_lower_clas
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_skip_behind_an_object_that_is_retried_counts_once() {
+    let prepare = async |cluster: &Cluster, _: &Class| {
+        cluster.add_class("NARROW", "2+1", Compression::Off).await;
+        for key in ["/data/before", "/data/later"] {
+            let put = call("PUT", key).header("x-amz-storage-class", "NARROW");
+            let put = put.body(noise(99_000, 2));
+            cluster.client().send(put).await.expect(200);
+        }
+        let mut members = drives(cluster);
+        members[5] = None;
+        open(cluster, members).await;
+    };
+    let (cluster, id) = blocked(prepare, "all its members").await;
+    open(&cluster, drives(&cluster)).await;
+    let job = finish(&cluster, id).await;
+    assert_eq!((job.scanned, job.objects, job.skipped), (3, 1, 2));
+    assert!(job.notes[0].starts_with("2 skipped"), "{job:?}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_conversion_waits_while_the_class_is_full() {
     let prepare = async |cluster: &Cluster, class: &Class| {
         cluster.open_class(class).await;
