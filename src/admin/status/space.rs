@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use enfilade_core::api::level::Level;
 use enfilade_core::api::space::is_full;
 use enfilade_placement::units::ByteSize;
-use enfilade_placement::{Drive, DriveId, DriveState, Profile, Topology};
+use enfilade_placement::{Drive, DriveId, DriveState, EnclosureState, Profile, Topology};
 
 use crate::model::Space;
 use crate::model::recovery::Recovery;
@@ -153,6 +153,26 @@ fn restore_hold(recovery: &Recovery) -> Option<&'static str> {
              some old shards; `enfilade meta restore finish --discard-newer` frees it now",
         ),
     }
+}
+
+/// The reason for `status` when the cluster is full only because of enclosures that are down.
+/// Deletes cannot reach their drives, so [`full_reason`] would give the wrong advice.
+pub(crate) fn full_while_down_reason(facts: &Facts) -> Option<String> {
+    let (mut view, mut down) = (facts.view.clone(), Vec::new());
+    for enclosure in view.topology.enclosures.values_mut() {
+        if enclosure.state == EnclosureState::Down {
+            enclosure.state = EnclosureState::Out;
+            down.push(enclosure.id.to_string());
+        }
+    }
+    (!down.is_empty() && !is_full(&view, &facts.reports)).then(|| {
+        format!(
+            "the cluster is full and refuses writes: deletes free no space in an enclosure that \
+             is down; start enclosure {}, or accept less protection for new data with \
+             `enfilade enclosure out`",
+            down.join(" and ")
+        )
+    })
 }
 
 /// The reason for `status` when the cluster is full.

@@ -23,7 +23,8 @@ pub(super) fn reasons(
     let view = &facts.view;
     if let Some(space) = status.space.filter(|_| status.full) {
         let level = Level::new(view.level);
-        reasons.push(space::full_reason(&space, level, &status.recovery));
+        let reason = space::full_while_down_reason(facts);
+        reasons.push(reason.unwrap_or_else(|| space::full_reason(&space, level, &status.recovery)));
     }
     reasons.extend(status.unreachable_ports.iter().map(ports::reason));
     reasons.extend(facts.unreported.reasons(&view.topology));

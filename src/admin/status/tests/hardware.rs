@@ -99,6 +99,19 @@ fn a_full_cluster_says_so_first_and_names_what_will_be_freed() {
 }
 
 #[test]
+fn an_enclosure_that_went_down_full_is_named_once_the_others_have_space() {
+    for (used, advice) in [(0, "start enclosure 6"), (950 * MIB, "delete objects")] {
+        let mut facts = placed(used, |id| id);
+        let topology = &mut facts.view.topology;
+        topology.enclosures.values_mut().last().unwrap().state = EnclosureState::Down;
+        topology.drives.values_mut().last().unwrap().state = DriveState::Full;
+        let status = build(&facts, &[]);
+        assert!(status.full, "{status:?}");
+        assert!(status.reasons[0].contains(advice), "{:?}", status.reasons);
+    }
+}
+
+#[test]
 fn a_shared_device_or_a_single_replica_limits_durability_without_being_a_fault() {
     let apart = build(&placed(0, |id| id), &[]);
     assert!(
