@@ -11,6 +11,7 @@ use enfilade_cli::commands::{client, print, say};
 use enfilade_cli::hardware::drive;
 use enfilade_core::env::Env;
 use enfilade_host::credentials::Token;
+use enfilade_host::plural::counted;
 use enfilade_host::settings::NodeConfig;
 use enfilade_placement::DriveId;
 use enfilade_storage_node::drive::file::FileDrive;
@@ -165,8 +166,11 @@ async fn replace(args: &DriveReplaceArgs) -> Result<()> {
     });
     print(&args.admin, &made, || {
         format!(
-            "drive {new} takes slot {} of enclosure {}; {} shards of drive {} will be rebuilt\n",
-            old.slot, old.enclosure, old.shards, args.old
+            "drive {new} takes slot {} of enclosure {}; {} of drive {} will be rebuilt\n",
+            old.slot,
+            old.enclosure,
+            counted(old.shards, "shard", "shards"),
+            args.old
         )
     })
 }
