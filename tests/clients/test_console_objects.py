@@ -372,6 +372,7 @@ def test_a_read_only_user_can_download_but_not_change(console, server, s3, bucke
     console.screenshot("object-read-only")
     console.open("#/buckets")
     expect(console.button("Create bucket")).to_be_disabled()
+    page.get_by_label("Filter buckets").fill(bucket)
     expect(console.button(f"Delete {bucket}")).to_have_attribute("title", re.compile("s3:Delete"))
 
 
