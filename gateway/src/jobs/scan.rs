@@ -12,6 +12,9 @@ use super::{JobError, TaskContext, lanes};
 /// The most versions of one page. A task holds one page in memory.
 const PAGE: u32 = 1000;
 
+/// A version to visit, with its index in the page and the result of the filter.
+type Selected<T> = (usize, ScannedVersion, T);
+
 /// The selectivity and the concurrency of a scan.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct ScanOptions {
@@ -114,7 +117,7 @@ impl TaskContext {
             choices.push(choice);
         }
         cursors.extend(versions.last().map(|last| (len, last.cursor(bucket.id))));
-        let mut keys: Vec<VecDeque<(usize, (usize, ScannedVersion, T))>> = Vec::new();
+        let mut keys: Vec<VecDeque<(usize, Selected<T>)>> = Vec::new();
         for (index, (version, choice)) in versions.into_iter().zip(choices).enumerate() {
             let Some(choice) = choice else {
                 continue;
@@ -129,7 +132,7 @@ impl TaskContext {
             }
         }
         let held = &Mutex::new(BTreeMap::new());
-        let step = |(index, version, choice): (usize, ScannedVersion, T)| {
+        let step = |(index, version, choice): Selected<T>| {
             let key = version.key.clone();
             let work = visit(bucket.clone(), version, choice);
             async move {

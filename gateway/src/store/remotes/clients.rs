@@ -28,6 +28,9 @@ use crate::path::view::View;
 const PROBE_INTERVAL: Duration = Duration::from_secs(10);
 /// The time for which a marker's owner is trusted. A former owner stops writing after it.
 pub const OWNER_LEASE: Duration = Duration::from_secs(2);
+/// The further reads that must name an unexpected owner. The marker has no checksum, and one
+/// corrupt download must not make a tier read-only.
+const CONFIRMATIONS: usize = 2;
 
 /// The remotes as this gateway sees them.
 pub struct Remotes {
@@ -60,6 +63,17 @@ impl Entry {
     async fn read_owner(&self, env: &Env, store: &TierStore) -> Result<String, RemoteError> {
         let start = env.clock.now();
         let owner = store.expected_marker().await?.owner;
+        if owner != self.remote.owner {
+            for _ in 0..CONFIRMATIONS {
+                if store.expected_marker().await?.owner != owner {
+                    return Err(RemoteError::Unavailable(format!(
+                        "cannot read the owner of tier {}: its marker differs from one read to \
+                         the next; retry shortly",
+                        self.remote.name
+                    )));
+                }
+            }
+        }
         *self.owner.lock() = Some((owner.clone(), start));
         Ok(owner)
     }
@@ -371,4 +385,50 @@ fn open(remote: &Remote, keyring: &Keyring) -> Result<Client, RemoteError> {
 fn wrong_kind(remote: &Remote, wanted: RemoteKind) -> RemoteError {
     let Remote { name, kind, .. } = remote;
     RemoteError::Rejected(format!("{name} is a {kind}, not a {wanted}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use enfilade_remote::mock::{MockServer, response};
+    use enfilade_remote::{Credentials, Location};
+
+    use super::*;
+
+    /// The owner that the cluster `us` learns from a tier whose successive responses name `owners`.
+    async fn learnt(owners: &[&'static str]) -> Option<String> {
+        let owners = Mutex::new(Vec::from(owners).into_iter());
+        let server = MockServer::start(move |_| {
+            let owner = owners.lock().next().expect("no read is needless");
+            let marker = format!(r#"{{"format":1,"tier":"0000000000000000","owner":"{owner}"}}"#);
+            let modified = ("last-modified", "Thu, 01 Jan 2026 00:00:00 GMT");
+            response(200, &[("etag", "\"0\""), modified], marker)
+        });
+        let server = server.await;
+        let location: Location = "s3://bucket/prefix".parse().unwrap();
+        let mut remote = Remote::new(RemoteId(1), "COLD", RemoteKind::Tier, location.into());
+        (remote.owner, remote.endpoint.endpoint) = ("us".to_owned(), Some(server.url.clone()));
+        let keys = Credentials::Keys {
+            access_key: "access".to_owned(),
+            secret_key: "secret".to_owned(),
+        };
+        let store = TierStore::open(&remote.endpoint, &keys).unwrap();
+        let entry = Entry {
+            remote: Arc::new(remote),
+            client: OnceCell::new(),
+            owner: Mutex::default(),
+            fault: Mutex::default(),
+        };
+        let read = entry.read_owner(&Env::seeded(1), &store).await.ok();
+        assert_eq!(entry.owner.into_inner().map(|(owner, _)| owner), read);
+        read
+    }
+
+    #[tokio::test]
+    async fn a_corrupt_download_of_the_marker_is_not_a_claim() {
+        assert_eq!(learnt(&["us"]).await.unwrap(), "us");
+        assert_eq!(learnt(&["them"; 3]).await.unwrap(), "them");
+        for corrupt in [&["u3", "us"][..], &["u3", "5s"], &["u3", "u3", "us"]] {
+            assert_eq!(learnt(corrupt).await, None, "{corrupt:?}");
+        }
+    }
 }
