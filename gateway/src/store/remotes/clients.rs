@@ -423,8 +423,9 @@ mod tests {
         read
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_corrupt_download_of_the_marker_is_not_a_claim() {
+        enfilade_core::testing::pace();
         assert_eq!(learnt(&["us"]).await.unwrap(), "us");
         assert_eq!(learnt(&["them"; 3]).await.unwrap(), "them");
         for corrupt in [&["u3", "us"][..], &["u3", "5s"], &["u3", "u3", "us"]] {
