@@ -25,3 +25,9 @@ if [ "$(cat "$stamp" 2>/dev/null)" != "$sum" ]; then
   mv "$stamp.new" "$stamp"
 fi
 touch --no-create --reference="$stamp" "${files[@]}"
+
+# Cargo would take the crates that a newer checkout has built here for ours, with its code and paths.
+if [ "$(cat "$target/checkout.stamp" 2>/dev/null || pwd -P)" != "$(pwd -P)" ]; then
+  rm -rf "$target"/{,*/}release/.fingerprint/{enfilade,chaos}-*
+fi
+pwd -P >"$target/checkout.stamp"

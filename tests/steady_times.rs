@@ -64,6 +64,22 @@ fn changed_content_is_new_also_when_it_was_there_before() {
 }
 
 #[test]
+fn only_our_crates_are_built_again_and_only_for_another_checkout() {
+    let target = tempfile::tempdir().expect("a temporary folder");
+    let built = ["enfilade-query-0", "chaos-0", "librocksdb-sys-0"]
+        .map(|name| target.path().join("release/.fingerprint").join(name));
+    for folder in &built {
+        fs::create_dir_all(folder).expect("a folder");
+    }
+    let (first, second) = (clone_with("a"), clone_with("a"));
+    for (clone, is_kept) in [(&first, true), (&first, true), (&second, false)] {
+        run(clone, target.path());
+        let kept = built.each_ref().map(|folder| folder.exists());
+        assert_eq!(kept, [is_kept, is_kept, true]);
+    }
+}
+
+#[test]
 fn a_build_folder_that_does_not_exist_yet_is_made() {
     let parent = tempfile::tempdir().expect("a temporary folder");
     let target = parent.path().join("cache/target");
