@@ -7,11 +7,12 @@ mod deploy;
 mod role;
 mod up;
 
+use std::io::Write as _;
 use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
-use enfilade_host::{telemetry, version};
+use enfilade_host::{signals, telemetry, version};
 
 use self::command::Command;
 use self::command::cluster::ClusterCommand;
@@ -24,15 +25,20 @@ fn main() -> ExitCode {
         return code;
     }
     version::set_commit(env!("ENFILADE_BUILD_COMMIT"));
-    let result = run(command::parse());
-    telemetry::finish(result.as_ref().err());
-    result.map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
+    match run(command::parse()) {
+        Ok(()) => signals::exit_now(libc::EXIT_SUCCESS, None),
+        Err(error) => signals::exit_now(libc::EXIT_FAILURE, Some(&error)),
+    }
 }
 
 fn run(command: Command) -> Result<()> {
     telemetry::init()?;
     match command {
-        Command::Bench(command) => return bench::run(command),
+        Command::Bench(command) => {
+            let result = bench::run(command);
+            let flushed = std::io::stdout().flush();
+            return result.and(flushed.context("cannot write to standard output"));
+        }
         Command::Up(_)
         | Command::Node(_)
         | Command::Join(_)

@@ -72,14 +72,14 @@ impl StopSignals {
         self.supervisor = None;
         tokio::spawn(async move {
             self.stop().await;
-            exit_now(EXIT_INTERRUPTED);
+            exit_now(EXIT_INTERRUPTED, None);
         });
         // A thread, because the runtime itself may be what hangs.
         let watchdog = std::thread::Builder::new().spawn(|| {
             let (_open, silent) = mpsc::sync_channel::<()>(0);
             let _ = silent.recv_timeout(SHUTDOWN_TIMEOUT);
             tracing::error!(timeout = ?SHUTDOWN_TIMEOUT, "the shutdown timed out: exiting now");
-            exit_now(libc::EXIT_FAILURE);
+            exit_now(libc::EXIT_FAILURE, None);
         });
         if let Err(error) = watchdog {
             tracing::warn!(%error, "cannot start the shutdown timer");
@@ -87,10 +87,12 @@ impl StopSignals {
     }
 }
 
-/// Ends the process without running exit handlers, which would wait for RocksDB's threads.
+/// Logs the error, if any, and ends the process without flushing standard output or running exit
+/// handlers. Those of RocksDB wait for its threads, and destroy globals that other threads may
+/// still use, which aborts the process.
 #[expect(unsafe_code, reason = "std offers no _exit")]
-fn exit_now(code: i32) -> ! {
-    crate::telemetry::finish(None);
+pub fn exit_now(code: i32, error: Option<&anyhow::Error>) -> ! {
+    crate::telemetry::finish(error);
     // SAFETY: _exit takes a plain number, and does not return.
     unsafe { libc::_exit(code) }
 }

@@ -267,3 +267,20 @@ pub(crate) async fn wait_for_a_late_enclosure() {
     }
     cluster.stop().await;
 }
+
+/// RocksDB's exit handlers abort a process in which a thread is still closing a database.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_exit_runs_the_handlers_of_libraries() {
+    let folder = tempfile::tempdir().unwrap();
+    let missing = folder.path().join("missing");
+    let failing = ["meta", "verify", missing.to_str().unwrap()];
+    for (arguments, code) in [(&["completions", "bash"][..], 0), (&failing, 1)] {
+        // The dynamic loader reports each handler that it calls.
+        let output = program(arguments).env("LD_DEBUG", "files").output();
+        let output = output.await.unwrap();
+        let report = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(output.status.code(), Some(code), "{report}");
+        assert!(report.contains("calling init"), "{report}");
+        assert!(!report.contains("calling fini"), "{report}");
+    }
+}
