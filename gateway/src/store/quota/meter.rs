@@ -15,6 +15,7 @@
 //! reused, before they commit.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use enfilade_core::api::Result;
@@ -51,10 +52,15 @@ pub(super) struct Meter {
     /// Locked for a whole decision. The lock is fair, so small writes cannot starve a large one.
     reading: Mutex<Option<Reading>>,
     unread: watch::Sender<Unread>,
+    /// The number of readings that have begun. It orders them and the arrivals of writes, which a
+    /// clock could give the same time.
+    begun: AtomicU64,
 }
 
 #[derive(Clone, Copy)]
 struct Reading {
+    /// The number of earlier readings.
+    number: u64,
     revision: u64,
     began: Duration,
     used: Amount,
@@ -84,7 +90,7 @@ impl Drop for Reservation {
 impl Meter {
     /// Decides without reserving anything. Returns a length up to which the write would fit.
     pub(super) async fn check(&self, write: &impl Applicant) -> Result<Verdict<u64>> {
-        let arrived = write.now();
+        let arrived = self.begun.load(Ordering::SeqCst);
         let mut reading = self.reading.lock().await;
         self.decide(&mut reading, write, arrived).await
     }
@@ -94,7 +100,7 @@ impl Meter {
         self: &Arc<Self>,
         write: &impl Applicant,
     ) -> Result<Verdict<Reservation>> {
-        let arrived = write.now();
+        let arrived = self.begun.load(Ordering::SeqCst);
         let mut reading = self.reading.lock().await;
         let verdict = self.decide(&mut reading, write, arrived).await?;
         Ok(verdict.map(|_| {
@@ -110,7 +116,7 @@ impl Meter {
         &self,
         cached: &mut Option<Reading>,
         write: &impl Applicant,
-        arrived: Duration,
+        arrived: u64,
     ) -> Result<Verdict<u64>> {
         let ((quota, revision), amount) = (write.quota(), write.amount());
         let window = Quota {
@@ -126,8 +132,10 @@ impl Meter {
         };
         loop {
             let unread = *self.unread.borrow();
-            let (unread, is_current) =
-                (unread.in_flight + unread.finished, reading.began >= arrived);
+            let (unread, is_current) = (
+                unread.in_flight + unread.finished,
+                reading.number >= arrived,
+            );
             if window.exceeded(unread, amount).is_none() || (is_current && unread.is_zero()) {
                 let used = reading.used + unread;
                 let replaced = match quota.exceeded(used, amount) {
@@ -154,6 +162,7 @@ impl Meter {
     async fn read(&self, cached: &mut Option<Reading>, write: &impl Applicant) -> Result<Reading> {
         let (began, finished) = (write.now(), self.unread.borrow().finished);
         let reading = Reading {
+            number: self.begun.fetch_add(1, Ordering::SeqCst),
             revision: write.quota().1,
             began,
             used: write.used().await?,

@@ -1,5 +1,4 @@
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, Ordering};
 
 use futures::FutureExt as _;
 use futures::future::join_all;
@@ -11,11 +10,10 @@ use super::*;
 const LIMIT: u64 = 2000;
 const WINDOW: u64 = LIMIT / WINDOW_DIVISOR;
 
-/// An unversioned bucket. Its clock barely moves, so no reading ever expires.
+/// An unversioned bucket. Its clock stands still, so no reading ever expires.
 #[derive(Default)]
 struct Store {
     sizes: parking_lot::Mutex<BTreeMap<u8, u64>>,
-    nanos: AtomicU64,
     readings: AtomicU64,
 }
 
@@ -67,7 +65,7 @@ impl Applicant for Write<'_> {
     }
 
     fn now(&self) -> Duration {
-        Duration::from_nanos(self.store.nanos.fetch_add(1, Ordering::Relaxed))
+        Duration::ZERO
     }
 
     async fn used(&self) -> Result<Amount> {
@@ -82,6 +80,16 @@ impl Applicant for Write<'_> {
         tokio::task::yield_now().await;
         Ok(bytes(len.unwrap_or(0)))
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn space_is_usable_in_the_instant_in_which_a_delete_frees_it() {
+    let (store, meter) = (Store::default(), Arc::<Meter>::default());
+    assert!(store.put(&meter, 0, LIMIT, 0).await);
+    assert!(!store.put(&meter, 1, 1, 0).await);
+    store.sizes.lock().clear();
+    assert_eq!(meter.check(&store.write(1, 1)).await.unwrap(), Ok(LIMIT));
+    assert!(store.put(&meter, 1, LIMIT, 0).await);
 }
 
 #[tokio::test(start_paused = true)]
