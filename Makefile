@@ -9,7 +9,10 @@ CARGO_FLAGS := --release --locked
 TEST_FLAGS := $(CARGO_FLAGS) --config .cargo/test.toml --workspace --no-fail-fast
 TEST := scripts/test.sh $(if $(ARGS),,--all) $(TEST_FLAGS) $(ARGS)
 
-.PHONY: up dist test test-arm test-clients test-dist soak check setup
+SIM := scripts/build.sh run $(CARGO_FLAGS) --config .cargo/sim.toml -p chaos-sim --
+SEEDS := 100
+
+.PHONY: up dist test test-arm test-clients test-dist sim sim-bugs soak check setup
 .DEFAULT_GOAL := up
 
 # ARGS go to `enfilade up`: make up ARGS="--processes --s3 0.0.0.0:9000"
@@ -41,6 +44,14 @@ test-dist: setup
 # x86-64 binary. To use finished binaries: make test-arm ENFILADE=PATH ARM_ENFILADE=PATH
 test-arm: setup
 	scripts/test-arm.sh $(ARGS)
+
+# Simulates whole clusters: make sim SEEDS=1000. To replay one seed: make sim SEED=7
+sim: setup
+	$(SIM) $(if $(SEED),replay $(SEED),run $(SEEDS)) $(ARGS)
+
+# Shows that the simulation catches each injected bug, or those in ARGS.
+sim-bugs: setup
+	$(SIM) bugs $(ARGS)
 
 # Runs the tests with the long sequences and seed counts that are too slow for `make test`, then the
 # chaos scenarios on real processes: killing every pair of replica holders once and all processes

@@ -1,55 +1,5 @@
 //! Enfilade: a distributed, erasure-coded object store for DPU-JBOFs. One binary for every role.
 
-mod bench;
-mod codec;
-mod command;
-mod deploy;
-mod role;
-mod up;
-
-use std::io::Write as _;
-use std::process::ExitCode;
-use std::time::Duration;
-
-use anyhow::{Context as _, Result};
-use enfilade_host::{signals, telemetry, version};
-
-use self::command::Command;
-use self::command::cluster::ClusterCommand;
-
-/// The time that blocking tasks get to finish at shutdown before the process exits anyway.
-const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
-
-fn main() -> ExitCode {
-    if let Some(code) = enfilade_formats::run_if_child() {
-        return code;
-    }
-    version::set_commit(env!("ENFILADE_BUILD_COMMIT"));
-    match run(command::parse()) {
-        Ok(()) => signals::exit_now(libc::EXIT_SUCCESS, None),
-        Err(error) => signals::exit_now(libc::EXIT_FAILURE, Some(&error)),
-    }
-}
-
-fn run(command: Command) -> Result<()> {
-    telemetry::init()?;
-    match command {
-        Command::Bench(command) => {
-            let result = bench::run(command);
-            let flushed = std::io::stdout().flush();
-            return result.and(flushed.context("cannot write to standard output"));
-        }
-        Command::Up(_)
-        | Command::Node(_)
-        | Command::Join(_)
-        | Command::Cluster(ClusterCommand::Create(_)) => codec::choose_kernel()?,
-        _ => {}
-    }
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .enable_all()
-        .build();
-    let runtime = runtime.context("failed to start the async runtime")?;
-    let result = runtime.block_on(command::run(command));
-    runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
-    result
+fn main() -> std::process::ExitCode {
+    enfilade::main()
 }

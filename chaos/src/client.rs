@@ -9,6 +9,8 @@ pub(crate) mod keep_alive;
 pub(crate) mod memory;
 pub(crate) mod raw;
 mod s3;
+#[cfg(test)]
+mod tests;
 
 use std::ops::Range;
 

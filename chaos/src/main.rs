@@ -4,12 +4,9 @@
 //! The seed determines the clients' operations and which enclosures are killed, but not process
 //! scheduling. The evidence of a failed run is therefore its history; a rerun may pass.
 
-mod check;
 mod client;
 mod cluster;
-mod history;
 mod scenario;
-mod tier;
 mod volatile;
 mod walk;
 mod workload;
@@ -17,6 +14,7 @@ mod workload;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
+use chaos_check::{check, history, tier};
 use clap::{Parser, Subcommand};
 
 use scenario::Options;

@@ -9,8 +9,9 @@ pub mod metrics;
 pub mod raft;
 pub mod server;
 pub mod settings;
-#[cfg(test)]
-mod simulation;
+#[cfg(any(test, feature = "test-util"))]
+#[doc(hidden)]
+pub mod simulation;
 
 pub use enfilade_core::{
     api, call, client, connections, descriptors, env, file_lock, partition, root, rows, wire,

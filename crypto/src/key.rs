@@ -187,9 +187,24 @@ impl fmt::Debug for DataKey {
     }
 }
 
+#[cfg(feature = "test-util")]
+type Fill = fn(&mut [u8]);
+
+#[cfg(feature = "test-util")]
+thread_local! {
+    /// Replaces the generator of [`random`] on the thread of a simulation.
+    pub static SIMULATED_RANDOM: std::cell::Cell<Option<Fill>> =
+        const { std::cell::Cell::new(None) };
+}
+
 /// Returns bytes from a cryptographically secure generator.
 pub fn random<const N: usize>() -> [u8; N] {
     let mut bytes = [0; N];
+    #[cfg(feature = "test-util")]
+    if let Some(fill) = SIMULATED_RANDOM.get() {
+        fill(&mut bytes);
+        return bytes;
+    }
     aws_lc_rs::rand::fill(&mut bytes).expect("AWS-LC aborts instead of failing to draw bytes");
     bytes
 }

@@ -13,7 +13,7 @@ use http_body::Frame;
 use http_body_util::{BodyExt as _, Limited, StreamBody};
 use hyper::body::Incoming;
 use hyper_rustls::HttpsConnector;
-use hyper_util::client::legacy::{Client, connect};
+use hyper_util::client::legacy::Client;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpRequestBody,
@@ -56,7 +56,7 @@ pub(crate) fn retry_config() -> RetryConfig {
 
 /// A pooling HTTP/1.1 client that follows no redirects. Clones share the pool.
 #[derive(Debug, Clone)]
-pub(crate) struct Transport(Client<HttpsConnector<connect::HttpConnector>, HttpRequestBody>);
+pub(crate) struct Transport(Client<HttpsConnector<enfilade_net::Connector>, HttpRequestBody>);
 
 /// A response, with the summary of its body if its status is an error.
 pub(crate) enum Reply {
@@ -71,10 +71,7 @@ impl Transport {
             None => tls::client::config(None),
         };
         let tls = tls.map_err(|error| RemoteError::Rejected(error.to_string()))?;
-        let mut tcp = connect::HttpConnector::new();
-        tcp.enforce_http(false);
-        tcp.set_nodelay(true);
-        tcp.set_connect_timeout(Some(CONNECT_TIMEOUT));
+        let tcp = enfilade_net::connector(CONNECT_TIMEOUT);
         let client = Client::builder(TokioExecutor::new())
             .pool_max_idle_per_host(IDLE_MAX)
             .pool_idle_timeout(IDLE_TIME)

@@ -7,7 +7,7 @@ use anyhow::{Context as _, Result, bail};
 use enfilade_core::api::document::{DocumentEdit, Documents};
 use enfilade_core::api::level::Level;
 use enfilade_core::api::root::{RootRefusal, RootView};
-use enfilade_core::env::Env;
+use enfilade_core::env::{self, Env};
 use enfilade_core::workers::Supervisor;
 use enfilade_crypto::tls::peer::Mode;
 use enfilade_host::transport::Transport;
@@ -111,7 +111,7 @@ impl Follower {
         self.idle = policy.phase.is_none();
         let (transport, keyring) = (self.transport.clone(), self.admin.keyring.clone());
         let applied = policy.clone();
-        tokio::task::spawn_blocking(move || transport.apply(&applied, &keyring))
+        env::spawn_blocking(move || transport.apply(&applied, &keyring))
             .await
             .context("failed to apply the transport policy")??;
         if Level::new(view.level) < Level::SECOND {

@@ -20,7 +20,7 @@ use anyhow::{Context as _, Result};
 use async_trait::async_trait;
 use enfilade_core::api::MetadataClient;
 use enfilade_core::client::documents::DocumentCache;
-use enfilade_core::env::Env;
+use enfilade_core::env::{self, Env};
 use enfilade_crypto::{KeyId, Keyring};
 use enfilade_host::transport::Transport;
 use enfilade_placement::{ClusterId, EnclosureId};
@@ -162,7 +162,7 @@ impl Custodian {
     async fn sync_files(&self) -> Stored {
         let (cluster, mut keys) = (self.cluster, self.held());
         let (folders, writing) = (self.folders.lock().clone(), Arc::clone(&self.writing));
-        let merged = tokio::task::spawn_blocking(move || {
+        let merged = env::spawn_blocking(move || {
             let _writing = writing.lock();
             let (mut stored, mut errors) = (Stored::new(), Vec::new());
             for (enclosure, folder) in folders {

@@ -10,6 +10,7 @@ use std::sync::{Arc, OnceLock, Weak};
 
 use enfilade_core::api::MetadataClient;
 use enfilade_core::api::root::RootView;
+use enfilade_core::env;
 use enfilade_storage_node::engine::Engine;
 use enfilade_storage_node::server::StorageNode;
 use parking_lot::Mutex;
@@ -70,7 +71,7 @@ impl LocalDrives {
         }
         let all = engines.iter().map(|(_, engine)| engine);
         reclaimable.refresh(metadata, view, all).await;
-        let drives = tokio::task::spawn_blocking(move || {
+        let drives = env::spawn_blocking(move || {
             let describe = |(enclosure, engine): (u32, Arc<Engine>)| LocalDrive {
                 id: engine.id(),
                 enclosure,

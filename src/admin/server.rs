@@ -15,6 +15,7 @@ use enfilade_core::descriptors::Port;
 use enfilade_core::env::Env;
 use enfilade_crypto::tls::peer::SERVER_NAME;
 use enfilade_host::transport::Transport;
+use enfilade_net::Listener;
 use hyper::body::Incoming;
 use hyper::header::CONTENT_TYPE;
 use hyper::service::{Service as _, service_fn};
@@ -22,7 +23,6 @@ use hyper::{Request, StatusCode};
 use hyper_util::rt::TokioIo;
 use hyper_util::server::graceful::Watcher;
 use hyper_util::service::TowerToHyperService;
-use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
 use crate::api::routes::{Admin, router};
@@ -67,14 +67,19 @@ pub struct AdminServer {
 ///
 /// # Errors
 /// When the address is in use or may not be bound.
-pub async fn bind(what: &str, address: SocketAddr) -> Result<TcpListener> {
+pub async fn bind(what: &str, address: SocketAddr) -> Result<Listener> {
+    #[cfg(feature = "test-util")]
+    if let Some(simulated) = enfilade_net::simulated::bind(address).await {
+        return Ok(simulated?);
+    }
     let listener = enfilade_host::os::bind(address).and_then(|socket| socket.listen(BACKLOG));
+    let listener = listener.map(Listener::from);
     listener.with_context(|| format!("cannot serve {what} on {address}"))
 }
 
 impl AdminServer {
     /// Starts serving on `listener`.
-    pub fn start(listener: TcpListener, admin: Arc<Admin>) -> Self {
+    pub fn start(listener: impl Into<Listener>, admin: Arc<Admin>) -> Self {
         let stop = CancellationToken::new();
         let clock = Env::real().clock;
         let acceptor = Acceptor::new(

@@ -222,7 +222,7 @@ impl Cluster {
                 dir: folder,
                 ..Settings::default()
             };
-            let meta = Meta::start(settings, replica, peers, env.clone(), Some(listener));
+            let meta = Meta::start(settings, replica, peers, env.clone(), Some(listener.into()));
             started.push(meta.await?);
         }
         let first = started

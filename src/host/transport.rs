@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use enfilade_core::env::Env;
+use enfilade_core::env::{self, Env};
 use enfilade_core::wire::{Identity, Peers, dial_tcp};
 use enfilade_core::workers::Supervisor;
 use enfilade_crypto::Keyring;
@@ -274,7 +274,7 @@ async fn reload(tls: ServerTls) {
     loop {
         tokio::time::sleep(RELOAD_INTERVAL).await;
         let tls = tls.clone();
-        let Ok(result) = tokio::task::spawn_blocking(move || tls.reload()).await else {
+        let Ok(result) = env::spawn_blocking(move || tls.reload()).await else {
             continue;
         };
         match &result {
@@ -298,6 +298,8 @@ pub fn peers_with(
 ) -> Result<Arc<Peers>> {
     let identity = Identity::new(token.cluster, life, &token.credential);
     let identity = identity.context("invalid credential in the token")?;
+    #[cfg(feature = "test-util")]
+    let identity = identity.up_to(enfilade_core::testing::simulation::NEWEST_LEVEL.get());
     Ok(Peers::new(
         identity.with_tls(tls),
         addresses.into_iter().collect(),

@@ -11,6 +11,7 @@ use enfilade_core::env::Env;
 use enfilade_host::limits::Limits;
 use enfilade_host::settings::{DriveConfig, DrivesConfig};
 use enfilade_host::transport::Transport;
+use enfilade_net::Listener;
 use enfilade_placement::units::ByteSize;
 use enfilade_placement::{ClusterId, DriveId, EnclosureId, Generation, Incarnation};
 use enfilade_storage_node::agent::{Agent, DriveSpec, Shelf};
@@ -23,7 +24,6 @@ use enfilade_storage_node::server::http::HttpServer;
 use enfilade_storage_node::server::{Identity, StorageNode};
 use enfilade_storage_node::settings::Settings;
 use prometheus::Registry;
-use tokio::net::TcpListener;
 use tokio::sync::watch;
 
 /// A running storage node: its service, its agent and, for remote clients, its HTTP server.
@@ -128,7 +128,7 @@ impl Node {
         metadata: &Arc<dyn MetadataClient>,
         nodes: Arc<dyn Nodes>,
         sources: DriveSources,
-        remote: Option<(TcpListener, &Transport)>,
+        remote: Option<(Listener, &Transport)>,
     ) -> Result<Self> {
         let service = StorageNode::new(host.clone(), identity, Arc::clone(metadata));
         let (server, transport) = match remote {

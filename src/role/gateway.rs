@@ -6,15 +6,15 @@ use std::time::Duration;
 use anyhow::{Context as _, Result};
 use enfilade_admin::api::routes::Admin;
 use enfilade_core::api::MetadataClient;
-use enfilade_core::env::Env;
+use enfilade_core::env::{self, Env};
 use enfilade_core::workers::Supervisor;
 use enfilade_crypto::Keyring;
 use enfilade_gateway::kms::Kms;
 use enfilade_gateway::{Gateway, GatewaySettings};
 use enfilade_host::limits::Limits;
 use enfilade_host::settings::kms::KmsConfig;
+use enfilade_net::Listener;
 use enfilade_storage_node::api::Nodes;
-use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
@@ -65,7 +65,7 @@ async fn follow_token(config: KmsConfig, kms: Kms, env: Env) {
     loop {
         env.clock.sleep(TOKEN_PERIOD).await;
         let config = config.clone();
-        let read = tokio::task::spawn_blocking(move || config.read_token()).await;
+        let read = env::spawn_blocking(move || config.read_token()).await;
         let read = read.map_err(anyhow::Error::from).flatten();
         match read.map(|token| kms.set_vault_token(token)) {
             Err(error) if !std::mem::replace(&mut failing, true) => {
@@ -137,7 +137,7 @@ pub(crate) async fn wait_ready(gateway: &Gateway, fresh: bool) -> Result<()> {
 }
 
 /// The name of this gateway in the leases of jobs.
-fn name_of(listener: &TcpListener) -> String {
+fn name_of(listener: &Listener) -> String {
     let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
     match listener.local_addr() {
         Ok(address) if !address.ip().is_unspecified() => address.to_string(),
@@ -153,7 +153,7 @@ pub(crate) struct S3Server {
 
 impl S3Server {
     /// Starts serving on `listener`, over TLS if the process has a certificate.
-    pub(crate) fn start(gateway: Gateway, listener: TcpListener, admin: &Admin) -> Self {
+    pub(crate) fn start(gateway: Gateway, listener: Listener, admin: &Admin) -> Self {
         if let Ok(address) = listener.local_addr() {
             let _ = admin.s3.set(address);
         }

@@ -19,8 +19,8 @@ use enfilade_core::wire::Peers;
 use enfilade_crypto::tls::peer::{Mode, PeerTls};
 use enfilade_host::credentials::Token;
 use enfilade_host::transport::peers_with;
+use enfilade_net::Listener;
 use enfilade_placement::{ClusterId, EnclosureId, Incarnation, PartitionId, Profile};
-use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 
 use crate::role::identity;
@@ -63,7 +63,7 @@ impl Meta {
         replica: Replica,
         peers: Arc<Peers>,
         env: Env,
-        listener: Option<TcpListener>,
+        listener: Option<Listener>,
     ) -> Result<Self> {
         let service = MetadataService::start(settings, replica, peers, env).await?;
         let server = listener.map(|listener| {

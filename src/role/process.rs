@@ -19,14 +19,14 @@ use enfilade_core::env::Env;
 use enfilade_core::wire::Peers;
 use enfilade_core::workers::Supervisor;
 use enfilade_gateway::Gateway;
+use enfilade_net::Listener;
 use enfilade_placement::{EnclosureId, Incarnation};
 use prometheus::Registry;
-use tokio::net::TcpListener;
 
 use crate::deploy::owner::Owner;
 
 use crate::role::backups::{self, Scheduler};
-use crate::role::drives::{self, DeferredNodes, Node};
+use crate::role::drives::{self, DeferredNodes, DriveSources, Node};
 use crate::role::extraction::{ExtractionWorker, Reader};
 use crate::role::gateway::{self, KeyService, S3Server};
 use crate::role::identity::Identity;
@@ -79,7 +79,7 @@ pub(crate) struct NodeArgs {
 /// # Errors
 /// When it cannot start, misses a restore, or loses its enclosure id to another node.
 pub(crate) async fn run(args: NodeArgs) -> Result<()> {
-    let mut signals = StopSignals::listen(args.supervised)?;
+    let signals = StopSignals::listen(args.supervised)?;
     let config = NodeConfig::load(&args.config)?;
     os::raise_file_limit()?;
     if let Some(owner) = Owner::of(&config) {
@@ -98,13 +98,44 @@ pub(crate) async fn run(args: NodeArgs) -> Result<()> {
             false => error,
         }
     };
+    let sources = config.node.as_ref().map(drives::sources);
+    let served = serve(config, sources, args.supervised, signals).await;
+    served.map_err(explain)
+}
+
+/// What stops a process.
+pub(crate) trait Stop {
+    /// Waits for a request to stop.
+    async fn requested(&mut self) -> StopReason;
+
+    /// Called when the shutdown begins.
+    fn begin(self);
+}
+
+impl Stop for StopSignals {
+    async fn requested(&mut self) -> StopReason {
+        self.stop().await
+    }
+
+    fn begin(self) {
+        self.arm_forced_exit();
+    }
+}
+
+/// Starts the roles, and stops them on request or after a fatal error.
+pub(crate) async fn serve(
+    config: NodeConfig,
+    drives: Option<DriveSources>,
+    supervised: bool,
+    mut stop: impl Stop,
+) -> Result<()> {
     let mut process = tokio::select! {
-        started = Process::start(config, args.supervised) => started.map_err(explain)?,
-        _ = signals.stop() => return Ok(()),
+        started = Process::start(config, supervised) => started?,
+        _ = stop.requested() => return Ok(()),
     };
     let mut joined = tokio::select! {
-        joined = process.join() => joined,
-        why = signals.stop() => {
+        joined = process.join(drives) => joined,
+        why = stop.requested() => {
             tracing::info!(?why, "shutting down before joining the cluster");
             Ok(())
         }
@@ -112,7 +143,7 @@ pub(crate) async fn run(args: NodeArgs) -> Result<()> {
     let mut why = StopReason::ParentExited;
     if joined.is_ok() && process.is_ready() {
         tokio::select! {
-            told = signals.stop() => {
+            told = stop.requested() => {
                 why = told;
                 tracing::info!(?why, "shutting down");
             }
@@ -121,7 +152,7 @@ pub(crate) async fn run(args: NodeArgs) -> Result<()> {
             error = process.follow_topology() => joined = Err(error),
         }
     }
-    signals.arm_forced_exit();
+    stop.begin();
     if joined.is_ok() {
         process.admin.directory.leave().await;
     }
@@ -169,12 +200,12 @@ struct Process {
     metadata: Arc<dyn MetadataClient>,
     meta: Option<Meta>,
     /// For a metadata service that cannot start before the enclosure has an id.
-    meta_socket: Option<TcpListener>,
+    meta_socket: Option<Listener>,
     peers: Arc<Peers>,
     node: Option<Node>,
     backups: Option<Scheduler>,
-    shard_socket: Option<TcpListener>,
-    s3_socket: Option<TcpListener>,
+    shard_socket: Option<Listener>,
+    s3_socket: Option<Listener>,
     s3: Option<S3Server>,
     extraction: Option<ExtractionWorker>,
     admin_server: Option<AdminServer>,
@@ -260,7 +291,7 @@ impl Process {
     }
 
     /// Waits for the cluster, registers the enclosure, and starts the remaining components.
-    async fn join(&mut self) -> Result<()> {
+    async fn join(&mut self, drives: Option<DriveSources>) -> Result<()> {
         self.await_cluster().await?;
         if self.config.node.is_some() || self.config.meta.is_some() {
             let (number, chain) = (self.claim_number().await?, self.config.chain);
@@ -280,7 +311,7 @@ impl Process {
             crate::deploy::marker::complete(&self.config.folder)?;
             self.custodian.add_enclosure(id, self.config.folder.clone());
             self.workers.push(self.admin.follow_transport(Some(id)));
-            self.start_node(id).await?;
+            self.start_node(id, drives).await?;
         } else {
             self.workers.push(self.admin.follow_transport(None));
         }
@@ -378,13 +409,12 @@ impl Process {
         }
     }
 
-    async fn start_node(&mut self, id: EnclosureId) -> Result<()> {
-        let (Some(node), Some(socket)) = (&self.config.node, self.shard_socket.take()) else {
+    async fn start_node(&mut self, id: EnclosureId, drives: Option<DriveSources>) -> Result<()> {
+        let (Some(sources), Some(socket)) = (drives, self.shard_socket.take()) else {
             return Ok(());
         };
         let host = drives::host(&self.env, &self.admin.registry, &self.limits)?;
         let identity = drives::identity(self.identity.cluster, self.identity.incarnation, id);
-        let sources = drives::sources(node);
         let remote = Some((socket, &self.admin.transport));
         let nodes = Arc::new(DeferredNodes::default());
         let others = Arc::clone(&nodes) as _;
@@ -559,7 +589,7 @@ async fn start_meta(
     identity: &Identity,
     peers: &Arc<Peers>,
     env: &Env,
-    socket: &mut Option<TcpListener>,
+    socket: &mut Option<Listener>,
 ) -> Result<Option<Meta>> {
     let (Some(meta), Some(id)) = (&config.meta, identity.enclosure) else {
         return Ok(None);
@@ -579,7 +609,7 @@ async fn start_meta(
 }
 
 /// Binds a listener, retrying for up to [`BIND_TIMEOUT`].
-async fn take(what: &str, address: Option<SocketAddr>) -> Result<Option<TcpListener>> {
+async fn take(what: &str, address: Option<SocketAddr>) -> Result<Option<Listener>> {
     let Some(address) = address else {
         return Ok(None);
     };
@@ -596,6 +626,7 @@ async fn take(what: &str, address: Option<SocketAddr>) -> Result<Option<TcpListe
 #[cfg(test)]
 mod tests {
     use enfilade_core::testing::pace;
+    use tokio::net::TcpListener;
 
     use super::*;
 

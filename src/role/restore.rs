@@ -100,7 +100,11 @@ fn hand_over(owner: &Owner, config: &NodeConfig) -> Result<()> {
 }
 
 /// Restores onto the node that `config` describes.
-async fn node(backup: &Path, config: &NodeConfig, replace: Option<ClusterId>) -> Result<Restored> {
+pub(crate) async fn node(
+    backup: &Path,
+    config: &NodeConfig,
+    replace: Option<ClusterId>,
+) -> Result<Restored> {
     let token = config.read_token()?;
     let settings = config.meta.as_ref();
     let settings =

@@ -10,7 +10,7 @@ use enfilade_host::credentials::{RootCredentials, Token};
 use enfilade_host::layout::Layout;
 use enfilade_host::lock::{FolderLock, refuse_survivors};
 use enfilade_host::{files, os};
-use tokio::net::TcpListener;
+use enfilade_net::Listener;
 
 use crate::up::args::UpArgs;
 use crate::up::banner::CredentialSource;
@@ -48,8 +48,8 @@ pub(crate) struct PreparedFolder {
     pub(crate) credentials: RootCredentials,
     /// Determines whether the banner shows the password.
     pub(crate) credential_source: CredentialSource,
-    pub(crate) s3: TcpListener,
-    pub(crate) admin: TcpListener,
+    pub(crate) s3: Listener,
+    pub(crate) admin: Listener,
 }
 
 /// Validates the flags, locks the folder, binds the ports, and writes the cluster description.
@@ -226,7 +226,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let data = folder.path().join("data");
         let text = data.to_str().unwrap();
-        let taken = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let taken = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let port = taken.local_addr().unwrap().to_string();
         let wide = complaint(&["--data", text, "--enclosures", "1", "--drives", "5"]).await;
         assert!(wide.contains("needs 6 drives"), "{wide}");

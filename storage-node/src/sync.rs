@@ -4,8 +4,11 @@
 //! coroutines on one thread, and every lock, wait and drive access is a preemption point, so a run
 //! is determined by its seed.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::{io, thread};
+use std::io;
+use std::sync::{Mutex, MutexGuard, PoisonError, TryLockError};
+use std::time::Duration;
+
+use enfilade_core::env;
 
 #[cfg(test)]
 pub(crate) mod schedule;
@@ -14,6 +17,10 @@ pub(crate) mod schedule;
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     #[cfg(test)]
     schedule::before_lock(mutex);
+    // In the simulation, the holder is a coroutine on this very thread.
+    while env::is_simulated() && matches!(mutex.try_lock(), Err(TryLockError::WouldBlock)) {
+        env::block_on(tokio::time::sleep(Duration::from_millis(5)));
+    }
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -34,8 +41,7 @@ pub(crate) fn spawn(name: String, act: impl FnOnce() + Send + 'static) -> io::Re
         schedule::spawn(act);
         return Ok(());
     }
-    thread::Builder::new().name(name).spawn(act)?;
-    Ok(())
+    env::spawn_thread(name, act)
 }
 
 /// Blocks the current thread on a future.
@@ -44,7 +50,7 @@ pub(crate) fn wait<F: Future>(future: F) -> F::Output {
     if schedule::is_chosen() {
         return schedule::wait(future);
     }
-    futures::executor::block_on(future)
+    env::block_on(future)
 }
 
 /// Runs `act` on a blocking thread. Returns `None` if it panicked or was cancelled.
@@ -56,5 +62,5 @@ pub(crate) async fn blocking<T: Send + 'static>(
         schedule::point();
         return Some(act());
     }
-    tokio::task::spawn_blocking(act).await.ok()
+    env::spawn_blocking(act).await.ok()
 }

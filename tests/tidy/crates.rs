@@ -13,21 +13,26 @@ use super::{Finding, licence, root};
 /// placement, crypto and query <- cluster/core <- storage-node <- gateway <- enfilade,
 /// cluster/core <- cluster <- enfilade, iam <- gateway,
 /// gateway <- src/host <- src/admin <- src/cli <- enfilade,
-/// crypto <- remote <- gateway, and query <- formats <- gateway; nothing depends on chaos.
+/// net <- crypto <- remote <- gateway, and query <- formats <- gateway; nothing depends on chaos.
 const ARROWS: &[(&str, &[&str])] = &[
     ("placement", &[]),
-    ("crypto", &[]),
+    ("net", &[]),
+    ("crypto", &["net"]),
     ("iam", &[]),
-    ("remote", &["crypto"]),
+    ("remote", &["net", "crypto"]),
     ("query", &[]),
     ("formats", &["query"]),
-    ("cluster/core", &["placement", "crypto", "query"]),
-    ("cluster", &["placement", "crypto", "query", "cluster/core"]),
+    ("cluster/core", &["placement", "net", "crypto", "query"]),
+    (
+        "cluster",
+        &["placement", "net", "crypto", "query", "cluster/core"],
+    ),
     ("storage-node/erasure", &[]),
     (
         "storage-node",
         &[
             "placement",
+            "net",
             "crypto",
             "query",
             "cluster/core",
@@ -38,6 +43,7 @@ const ARROWS: &[(&str, &[&str])] = &[
         "gateway",
         &[
             "placement",
+            "net",
             "crypto",
             "iam",
             "remote",
@@ -64,6 +70,7 @@ const ARROWS: &[(&str, &[&str])] = &[
         "src/admin",
         &[
             "placement",
+            "net",
             "crypto",
             "iam",
             "remote",
@@ -91,6 +98,7 @@ const ARROWS: &[(&str, &[&str])] = &[
         "",
         &[
             "placement",
+            "net",
             "crypto",
             "iam",
             "remote",
@@ -114,6 +122,23 @@ const ARROWS: &[(&str, &[&str])] = &[
             "storage-node",
             "gateway",
             "",
+            "chaos/check",
+        ],
+    ),
+    ("chaos/check", &["net"]),
+    (
+        "chaos/sim",
+        &[
+            "placement",
+            "net",
+            "crypto",
+            "cluster/core",
+            "cluster",
+            "storage-node",
+            "src/host",
+            "src/admin",
+            "",
+            "chaos/check",
         ],
     ),
 ];

@@ -37,7 +37,7 @@ const PURE: [&str; 6] = [
 ];
 
 /// Reads of the world, where they may stand, and what to use elsewhere.
-const ENVIRONMENT: [(&str, &[&str], &str); 6] = [
+const ENVIRONMENT: [(&str, &[&str], &str); 7] = [
     (
         "Instant::now",
         &["cluster/core/src/env"],
@@ -53,6 +53,11 @@ const ENVIRONMENT: [(&str, &[&str], &str); 6] = [
         "rand::random",
         &["cluster/core/src/env"],
         "cluster::env::Rng",
+    ),
+    (
+        "task::spawn_blocking",
+        &["cluster/core/src/env"],
+        "cluster::env::spawn_blocking",
     ),
     ("thread::sleep", &[], "an awaited condition"),
     ("unbounded_channel", &[], "a channel with a bound"),
@@ -75,6 +80,7 @@ const DOORS: [(&str, &str, &[&str]); 3] = [
         &[
             "api",
             "backup",
+            "bugs",
             "client",
             "connections",
             "descriptors",
@@ -88,6 +94,7 @@ const DOORS: [(&str, &str, &[&str]); 3] = [
         "enfilade_core",
         &[
             "api",
+            "bugs",
             "client",
             "connections",
             "descriptors",

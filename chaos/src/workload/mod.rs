@@ -1,7 +1,6 @@
 //! The load: sequential writers, and an auditor that reads everything while they are paused.
 
 pub(crate) mod audit;
-pub(crate) mod body;
 pub(crate) mod bulk;
 pub(crate) mod keys;
 pub(crate) mod ops;
@@ -10,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+pub(crate) use chaos_check::body;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedRwLockWriteGuard, RwLock};
 use tokio::task::JoinSet;

@@ -10,14 +10,16 @@ mod stream;
 
 use std::collections::BTreeMap;
 use std::future::Future;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use enfilade_net::Listener;
+use futures::FutureExt as _;
 use hyper_util::server::graceful::{GracefulShutdown, Watcher};
 use parking_lot::Mutex;
-use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 
@@ -26,6 +28,7 @@ pub use self::connection::{Activity, Call, Connection};
 pub use self::stream::{Origin, Stream};
 use crate::descriptors::{self, Port, Reservation};
 use crate::env::Clock;
+use crate::workers;
 
 /// How long a connection is safe from eviction, by the reason that it is idle.
 const ANONYMOUS_GRACE: Duration = Duration::from_millis(100);
@@ -41,9 +44,12 @@ const TIMEOUT_INTERVAL: Duration = Duration::from_secs(1);
 /// Backoff after `accept` fails, usually for lack of descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// A listener with a connection limit.
+/// The `worker` label under which the panics of all accept loops are counted.
+const WORKER: &str = "accept";
+
+/// A listener with a connection limit. A panic costs one connection, never the port.
 pub struct Acceptor {
-    listener: TcpListener,
+    listener: Listener,
     port: Port,
     max: usize,
     anonymous_timeout: Duration,
@@ -90,14 +96,15 @@ impl Acceptor {
     /// is lower. A connection that never authenticated is closed `anonymous_timeout` after it was
     /// accepted or its last request ended.
     pub fn new(
-        listener: TcpListener,
+        listener: impl Into<Listener>,
         port: Port,
         max: usize,
         anonymous_timeout: Duration,
         clock: Arc<dyn Clock>,
     ) -> Self {
+        workers::register(WORKER);
         Self {
-            listener,
+            listener: listener.into(),
             port,
             max,
             anonymous_timeout,
@@ -110,6 +117,16 @@ impl Acceptor {
     /// Waits for the next connection and a free slot for it. Timeouts are enforced only while this
     /// future is polled. Dropping it may close one connection that was waiting for a slot.
     pub async fn accept(&self) -> Connection {
+        loop {
+            match AssertUnwindSafe(self.admit()).catch_unwind().await {
+                Ok(connection) => return connection,
+                Err(panic) => workers::report_panic(WORKER, panic),
+            }
+            self.clock.sleep(ACCEPT_PAUSE).await;
+        }
+    }
+
+    async fn admit(&self) -> Connection {
         let admit = async {
             let stream = self.next_stream().await;
             self.make_room().await;
@@ -146,7 +163,10 @@ impl Acceptor {
                 connection = self.accept() => connection,
             };
             while tasks.try_join_next().is_some() {}
-            tasks.spawn(handler(connection, graceful.watcher()));
+            match catch_unwind(AssertUnwindSafe(|| handler(connection, graceful.watcher()))) {
+                Ok(task) => drop(tasks.spawn(task)),
+                Err(panic) => workers::report_panic(WORKER, panic),
+            }
         }
         drop(self.listener);
         self.table.close_anonymous(self.clock.now(), Duration::ZERO);
@@ -159,7 +179,7 @@ impl Acceptor {
         tasks.shutdown().await;
     }
 
-    async fn next_stream(&self) -> TcpStream {
+    async fn next_stream(&self) -> enfilade_net::Stream {
         loop {
             match self.listener.accept().await {
                 Ok((stream, _)) => return stream,

@@ -1,8 +1,8 @@
 //! Time, randomness and threads: the only place that reads a clock or the system's random source.
 //!
 //! All other code takes an [`Env`], so that a simulation can replay a run from its seed. The
-//! simulation is single-threaded, so work for other threads must go through [`spawn_blocking`] or
-//! `produce`.
+//! simulation is single-threaded, so work for other threads must go through [`spawn_blocking`],
+//! `spawn_thread` or `produce`, and may wait only through `block_on`.
 
 use std::io;
 use std::ops::ControlFlow;
@@ -116,17 +116,53 @@ impl Random for Generator {
     }
 }
 
-/// Runs blocking work on the blocking thread pool, or as an ordinary task in a simulation.
+/// Whether a simulation runs on this thread. Always false in a production build.
+#[doc(hidden)]
+#[inline]
+pub fn is_simulated() -> bool {
+    #[cfg(any(test, feature = "test-util"))]
+    if crate::testing::simulation::is_running() {
+        return true;
+    }
+    false
+}
+
+/// Runs blocking work on the blocking thread pool, or as a coroutine in a simulation.
 pub fn spawn_blocking<F, T>(work: F) -> JoinHandle<T>
 where
     F: FnOnce() -> T + Send + 'static,
     T: Send + 'static,
 {
     #[cfg(any(test, feature = "test-util"))]
-    if crate::testing::simulation::is_running() {
-        return tokio::spawn(async move { work() });
+    if is_simulated() {
+        return tokio::spawn(crate::testing::simulation::thread(work));
     }
     tokio::task::spawn_blocking(work)
+}
+
+/// Starts a detached thread, or a coroutine in a simulation.
+///
+/// # Errors
+/// When the thread cannot be spawned.
+#[doc(hidden)]
+pub fn spawn_thread(name: String, work: impl FnOnce() + Send + 'static) -> io::Result<()> {
+    if is_simulated() {
+        // A host that is losing its power has no runtime.
+        tokio::runtime::Handle::try_current().map_err(io::Error::other)?;
+        drop(spawn_blocking(work));
+        return Ok(());
+    }
+    std::thread::Builder::new().name(name).spawn(work).map(drop)
+}
+
+/// Waits for a future on a thread of [`spawn_blocking`] or `spawn_thread`.
+#[doc(hidden)]
+pub fn block_on<F: Future>(future: F) -> F::Output {
+    #[cfg(any(test, feature = "test-util"))]
+    if is_simulated() {
+        return crate::testing::simulation::block_on(future);
+    }
+    futures::executor::block_on(future)
 }
 
 /// A producer's output callback. It returns `Break` once the receiver is dropped.
@@ -145,7 +181,7 @@ where
     F: FnOnce(&mut Give<'_, T>) + Send + 'static,
 {
     #[cfg(any(test, feature = "test-util"))]
-    if crate::testing::simulation::is_running() {
+    if is_simulated() {
         return Ok(crate::testing::simulation::produce(work));
     }
     let (sender, items) = mpsc::channel(ahead);

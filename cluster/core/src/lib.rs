@@ -6,6 +6,8 @@
 
 pub mod api;
 pub mod backup;
+#[doc(hidden)]
+pub mod bugs;
 pub mod call;
 pub mod client;
 pub mod connections;

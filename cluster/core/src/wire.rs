@@ -273,8 +273,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Returns a dialer for plaintext TCP channels.
 pub fn dial_tcp() -> Dial {
     Arc::new(|address| {
-        let endpoint = endpoint(address)?.connect_timeout(CONNECT_TIMEOUT);
-        Ok(endpoint.tcp_nodelay(true).connect_lazy())
+        let connector = PeerConnector::plaintext(CONNECT_TIMEOUT);
+        Ok(endpoint(address)?.connect_with_connector_lazy(connector))
     })
 }
 

@@ -63,9 +63,7 @@ impl Supervisor {
     }
 
     fn spawn_boxed(&self, name: &'static str, factory: Factory) {
-        // Export both series from the start, so that the first panic shows as an increase.
-        update_restarting(name, 0);
-        PANICS.with_label_values(&[name]).inc_by(0);
+        register(name);
         let (clock, stop) = (Arc::clone(&self.clock), self.stop.clone());
         let aborted = self.aborted.clone();
         self.tasks.spawn(async move {
@@ -114,21 +112,10 @@ async fn supervise(
         let Err(payload) = run.catch_unwind().await else {
             return;
         };
-        // A restart would hide the bug that the simulation has found.
-        #[cfg(any(test, feature = "test-util"))]
-        if crate::testing::simulation::is_running() {
-            std::panic::resume_unwind(payload);
-        }
+        report_panic(name, payload);
         if clock.now().saturating_sub(started) >= BACKOFF_MAX {
             backoff = BACKOFF_MIN;
         }
-        PANICS.with_label_values(&[name]).inc();
-        tracing::error!(
-            worker = name,
-            cause = panic_message(&*payload),
-            ?backoff,
-            "background worker panicked and will be restarted; report this as a bug"
-        );
         let _pending = PendingRestart::new(name);
         tokio::select! {
             biased;
@@ -137,6 +124,26 @@ async fn supervise(
         }
         backoff = (backoff * 2).min(BACKOFF_MAX);
     }
+}
+
+/// Exports both series of a worker from the start, so that its first panic shows as an increase.
+pub(crate) fn register(name: &'static str) {
+    update_restarting(name, 0);
+    PANICS.with_label_values(&[name]).inc_by(0);
+}
+
+/// Logs and counts a panic after which the worker continues.
+pub(crate) fn report_panic(name: &'static str, payload: Box<dyn Any + Send>) {
+    // A restart would hide the bug that the simulation has found.
+    if crate::env::is_simulated() {
+        std::panic::resume_unwind(payload);
+    }
+    PANICS.with_label_values(&[name]).inc();
+    tracing::error!(
+        worker = name,
+        cause = panic_message(&*payload),
+        "background worker panicked and will be restarted; report this as a bug"
+    );
 }
 
 fn panic_message(payload: &(dyn Any + Send)) -> &str {

@@ -8,6 +8,7 @@ use enfilade_placement::{ClusterId, EnclosureId, Incarnation, PartitionId};
 use super::{BackupError, GroupFile, Manifest, read, verify};
 use crate::api::encoding::encode;
 use crate::partition;
+use crate::partition::restored::RemoteCounts;
 use crate::raft::bootstrap::lone_birth;
 use crate::raft::database::Database;
 use crate::raft::store::StateStore;
@@ -55,6 +56,12 @@ pub type Restored = RestoreSummary;
 /// fails.
 pub fn restore(backup: &Path, target: &Target) -> Result<RestoreSummary, BackupError> {
     let manifest = verify(backup)?;
+    #[cfg(any(test, feature = "test-util"))]
+    if crate::env::is_simulated() {
+        let found = crate::simulation::device_in(&target.folder);
+        let (_, device) = found.map_err(BackupError::io(&target.folder))?;
+        return fill(&device, backup, &manifest, target);
+    }
     let database = Database::open(target.folder.join("db"), StorageSettings::default());
     let database = database.map_err(BackupError::io(&target.folder))?;
     let restored = fill(&database, backup, &manifest, target)?;
@@ -106,12 +113,13 @@ pub(super) fn fill(
     let mut partitions = Vec::new();
     for file in manifest.files.iter().filter(|file| !is_root(file)) {
         rows += file.rows;
-        let buckets = root.buckets();
+        let (buckets, mut dropped) = (root.buckets(), RemoteCounts::new());
         importer.group(file, &mut |table, key, value| {
-            partition::restored::row(buckets, elapsed, table, key, value).map_err(unfit)
+            partition::restored::row(buckets, elapsed, table, key, value, &mut dropped)
+                .map_err(unfit)
         })?;
         let id = file.head.group;
-        let (info, settings) = importer.look(id, buckets)?;
+        let (info, settings) = importer.look(id, buckets, &dropped)?;
         partitions.push(info);
         importer.add(id, settings)?;
     }
@@ -171,11 +179,13 @@ impl Importer<'_> {
         &self,
         id: PartitionId,
         buckets: &Buckets,
+        dropped: &RemoteCounts,
     ) -> Result<(RestoredPartition, Vec<RowWrite>), BackupError> {
         let mut found = Ok(None);
         let read = self.store.read(&mut |rows| {
             found = partition::read::info(rows, id).and_then(|info| {
-                let settings = partition::restored::settings(rows, id, self.incarnation, buckets)?;
+                let settings =
+                    partition::restored::settings(rows, id, self.incarnation, buckets, dropped)?;
                 Ok(info.map(|info| (info, settings)))
             });
             Ok(())

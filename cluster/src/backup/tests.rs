@@ -9,7 +9,7 @@ use bytes::Bytes;
 use enfilade_core::testing::TestClock;
 use enfilade_placement::{
     BlobId, BucketId, ChainId, ClusterId, DriveId, EnclosureId, Epoch, Generation, Incarnation,
-    IntentId, PartitionId, Profile, RequestId,
+    IntentId, PartitionId, Profile, RequestId, Stamp,
 };
 use tempfile::TempDir;
 
@@ -19,8 +19,10 @@ use crate::api::command::{
     Conditions, GroupTime, KeyOp, NewObject, PartitionCommand, PartitionEnvelope,
 };
 use crate::api::error::MetadataError;
+use crate::api::extension::Amendment;
 use crate::api::key::{ObjectKey, RowPrefix};
 use crate::api::record::{Attributes, Blob, Place};
+use crate::api::residency::RemoteId;
 use crate::api::restore::{ExportHead, ExportPart, ExportQuery};
 use crate::api::root::{Addresses, BootstrapParams, Partition, RootCommand, RootEnvelope};
 use crate::env::Env;
@@ -339,4 +341,44 @@ async fn a_restored_state_is_sound_recovers_and_gives_nothing_out_twice() {
         })
         .unwrap();
     assert_eq!(store.groups().unwrap().len(), 3);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_copies_of_a_bucket_that_was_deleted_during_the_backup_are_not_counted() {
+    let mut sample = Sample::new();
+    for (bucket, key, stamp) in [(KEPT, "z", 1), (GONE, "key", 2)] {
+        let (remote, name) = (RemoteId(7), key.to_owned());
+        let op = KeyOp::Amend {
+            stamp: Stamp::new(stamp),
+            revision: 0,
+            at_ms: 1,
+            change: Amendment::BeginCopy { remote, name },
+        };
+        let (revision, key) = (1, key.to_owned());
+        sample.partition(
+            SECOND,
+            PartitionCommand::Key {
+                bucket,
+                revision,
+                key,
+                op,
+            },
+        );
+    }
+    let (dir, store) = (TempDir::new().unwrap(), MemoryStore::default());
+    let folder = dir.path().join("backup");
+    let manifest = write(&sample, &folder, &Env::seeded(1)).await.unwrap();
+    let target = Target {
+        folder: dir.path().join("meta"),
+        enclosure: EnclosureId::new(1),
+        address: String::new(),
+        incarnation: Incarnation::new(2),
+    };
+    fill(&store, &folder, &manifest, &target).unwrap();
+    let read = store.read(&mut |rows| {
+        let [counted, truth] = partition::check::remote_sums(rows, SECOND).unwrap();
+        assert_eq!((counted[&RemoteId(7)].copies, &counted), (1, &truth));
+        Ok(())
+    });
+    read.unwrap();
 }

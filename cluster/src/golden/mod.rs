@@ -8,6 +8,7 @@ mod backup;
 mod commands;
 mod compression;
 mod copies;
+mod jobs;
 mod journal;
 mod level2;
 mod pools;

@@ -16,6 +16,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use enfilade_core::bugs::Bug;
 use enfilade_placement::{EnclosureId, PartitionId};
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ClientWriteError, ForwardToLeader, InitializeError, RaftError};
@@ -231,7 +232,7 @@ impl Groups {
             rows.set_young(group, true)?;
             rows.commit(group, Vec::new(), &encode(&Position::default()))?;
         }
-        let young = self.was_young(group)?;
+        let young = self.was_young(group)? && !Bug::VoteWhileCatchingUp.is_on();
         if group != PartitionId::ROOT && state.has_applied() {
             log.begin_behind_first().await?;
         }
@@ -253,7 +254,7 @@ impl Groups {
         let alone = raft.voter_ids().eq([replica]);
         // The replica may have granted a lease before it restarted. It must not vote for another or
         // campaign until that expires, or the leaseholder could serve stale reads.
-        let leased = voted && !young && !alone;
+        let leased = voted && !young && !alone && !Bug::LeaseNotWaitedOut.is_on();
         let clock = Arc::clone(&parts.env.clock);
         let votes_from = match leased {
             true => clock.now().saturating_add(parts.settings.election_max),
@@ -281,7 +282,10 @@ impl Groups {
             leader_check: Arc::default(),
             env: parts.env.clone(),
             heartbeat: parts.settings.heartbeat,
-            trusted_lease: parts.settings.election_max * LEASE_TRUSTED.0 / LEASE_TRUSTED.1,
+            trusted_lease: match Bug::LeaseTrustedTooLong.is_on() {
+                true => parts.settings.election_max * 10,
+                false => parts.settings.election_max * LEASE_TRUSTED.0 / LEASE_TRUSTED.1,
+            },
         })
     }
 

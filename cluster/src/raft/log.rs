@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
+use enfilade_core::bugs::Bug;
 use enfilade_placement::PartitionId;
 use openraft::entry::RaftEntry;
 use openraft::storage::{IOFlushed, RaftLogStorage};
@@ -278,8 +279,10 @@ impl RaftLogStorage<TypeConfig> for GroupLog {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
-        self.write(LogWrite::Vote(Bytes::from(encode(vote))))
-            .await?;
+        if !Bug::VolatileVote.is_on() {
+            self.write(LogWrite::Vote(Bytes::from(encode(vote))))
+                .await?;
+        }
         self.state().vote = Some(*vote);
         Ok(())
     }
@@ -302,7 +305,10 @@ impl RaftLogStorage<TypeConfig> for GroupLog {
         }
         self.0.grown.fetch_add(grown as u64, Ordering::Relaxed);
         let last = encoded.last().map(|(index, _)| *index);
-        let shared = Arc::clone(&self.0);
+        let (shared, mut callback) = (Arc::clone(&self.0), Some(callback));
+        if let Some(callback) = callback.take_if(|_| Bug::AppendBeforeSync.is_on()) {
+            callback.io_completed(Ok(()));
+        }
         let done = Box::new(move |result: io::Result<()>| {
             if result.is_ok() {
                 let log = Self(shared);
@@ -310,7 +316,9 @@ impl RaftLogStorage<TypeConfig> for GroupLog {
                 state.stored = state.stored.max(last);
                 state.evict(log.0.cache_bytes);
             }
-            callback.io_completed(result);
+            if let Some(callback) = callback {
+                callback.io_completed(result);
+            }
         });
         self.0
             .store

@@ -11,6 +11,7 @@ use crate::api::reads::Retention;
 use crate::client::in_process;
 use crate::server::{MetadataService, read};
 use crate::{env, partition};
+use enfilade_core::bugs::Bug;
 
 /// How long after a request its response may be used. The short grace period allows for this, as
 /// it does for a node's heartbeat.
@@ -30,7 +31,11 @@ impl MetadataService {
             false => None,
         };
         let grace_ms = u64::try_from(grace.as_millis()).unwrap_or(u64::MAX);
-        let query = query.clone();
+        let (mut query, mut kept) = (query.clone(), (grace_ms, retention));
+        if Bug::EarlyGarbage.is_on() {
+            (query.spare, kept) = (Duration::ZERO, (0, None));
+        }
+        let (grace_ms, retention) = kept;
         let listed = env::spawn_blocking(move || {
             group.with_rows(|rows| {
                 partition::read::unread_garbage(rows, &query, grace_ms, retention.as_deref())

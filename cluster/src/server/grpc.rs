@@ -4,6 +4,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use enfilade_net::Listener;
 use enfilade_placement::{EnclosureId, PartitionId};
 use futures::future::BoxFuture;
 use futures::{Stream, StreamExt};
@@ -11,7 +12,6 @@ use openraft::alias::SnapshotOf;
 use openraft::raft::{AppendEntriesRequest, TransferLeaderRequest, VoteRequest};
 use serde::Serialize;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpListener;
 use tonic::metadata::MetadataValue;
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Server;
@@ -56,7 +56,12 @@ impl MetadataService {
     ///
     /// # Errors
     /// When the listener fails.
-    pub fn serve(&self, listener: TcpListener) -> BoxFuture<'_, io::Result<()>> {
+    pub fn serve(&self, listener: impl Into<Listener>) -> BoxFuture<'_, io::Result<()>> {
+        self.accept(listener.into())
+    }
+
+    /// Not generic, so that the server is compiled here and not in each caller.
+    fn accept(&self, listener: Listener) -> BoxFuture<'_, io::Result<()>> {
         Box::pin(async move {
             let (port, clock) = (Port::Metadata, Arc::clone(&self.0.env.clock));
             let acceptor = Acceptor::new(

@@ -145,6 +145,16 @@ impl MetadataService {
         Box::pin(async move {
             settings.validate().map_err(StartError::Settings)?;
             let dir = settings.dir.display().to_string();
+            #[cfg(any(test, feature = "test-util"))]
+            if env::is_simulated() {
+                let (folder, id) = (settings.dir.clone(), replica.id.get());
+                let found = crate::simulation::device_in(&folder);
+                let (_, device) = found.map_err(|source| StartError::Storage { dir, source })?;
+                let storage = Storage::new(Arc::new(device.clone()), Arc::new(device));
+                let service = Self::start_on(storage, settings, replica, peers, env).await?;
+                crate::simulation::register(&folder, id, &service);
+                return Ok(service);
+            }
             let opened = async {
                 match Storage::open(settings.clone()).await {
                     Err(error) if is_corruption(&error) => {

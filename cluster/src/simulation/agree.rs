@@ -2,11 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::ops::ControlFlow;
+use std::ops::{AddAssign, ControlFlow};
 
 use enfilade_placement::{EnclosureId, PartitionId};
 
-use super::process::Process;
 use crate::api::encoding::decode;
 use crate::api::root::RootView;
 use crate::raft::memory::MemoryStore;
@@ -22,9 +21,7 @@ type GroupRows = BTreeMap<(u8, Vec<u8>), Vec<u8>>;
 ///
 /// # Panics
 /// When two that have applied the same differ, or rows contradict each other: that is a defect.
-pub(super) fn disagreement(processes: &BTreeMap<u32, Process>, view: &RootView) -> Option<String> {
-    let stores = processes.iter();
-    let stores: BTreeMap<_, _> = stores.map(|(id, one)| (*id, one.device.copy())).collect();
+pub(super) fn disagreement(stores: &BTreeMap<u32, MemoryStore>, view: &RootView) -> Option<String> {
     for group in view.groups() {
         let mut applied: BTreeMap<u64, (u32, GroupRows)> = BTreeMap::new();
         for id in view
@@ -32,7 +29,7 @@ pub(super) fn disagreement(processes: &BTreeMap<u32, Process>, view: &RootView) 
             .iter()
             .map(|id: &EnclosureId| id.get())
         {
-            let Some(index) = applied_of(&stores[&id], group) else {
+            let Some(index) = stores.get(&id).and_then(|store| applied_of(store, group)) else {
                 return Some(format!("process {id} has no replica of group {group}"));
             };
             let rows = rows_of(&stores[&id], group);
@@ -58,7 +55,38 @@ pub(super) fn disagreement(processes: &BTreeMap<u32, Process>, view: &RootView) 
     None
 }
 
-fn applied_of(store: &MemoryStore, group: PartitionId) -> Option<u64> {
+/// The counters of buckets and remotes that differ from a recount, if any do. The replicas must
+/// agree, and no split may be under way.
+pub(super) fn miscount(stores: &BTreeMap<u32, MemoryStore>, view: &RootView) -> Option<String> {
+    let (mut buckets, mut remotes) = (Default::default(), Default::default());
+    for (id, partition) in &view.partitions {
+        let store = &stores[&partition.replicas.first()?.get()];
+        let read = store.read(&mut |rows| {
+            let sums = partition::check::sums(rows, &[*id]);
+            add(&mut buckets, sums.map_err(io::Error::other)?);
+            let sums = partition::check::remote_sums(rows, *id);
+            add(&mut remotes, sums.map_err(io::Error::other)?);
+            Ok(())
+        });
+        read.expect("rows can be read");
+    }
+    let differs = buckets[0] != buckets[1] || remotes[0] != remotes[1];
+    differs.then(|| format!("counters and their recount: {buckets:?}, {remotes:?}"))
+}
+
+fn add<K: Ord, V: AddAssign + Default + PartialEq>(
+    sums: &mut [BTreeMap<K, V>; 2],
+    parts: [BTreeMap<K, V>; 2],
+) {
+    for (sum, part) in sums.iter_mut().zip(parts) {
+        for (key, value) in part {
+            *sum.entry(key).or_default() += value;
+        }
+        sum.retain(|_, value| *value != V::default());
+    }
+}
+
+pub(super) fn applied_of(store: &MemoryStore, group: PartitionId) -> Option<u64> {
     let position = store.position(group).expect("memory does not fail")?;
     let position: Position = decode(&position).expect("a position");
     position.applied.map(|applied| applied.index)

@@ -63,7 +63,7 @@ impl Write {
 
 /// The device of one process. Clones are the same device.
 #[derive(Clone)]
-pub(super) struct Device(Arc<Mutex<State>>);
+pub(crate) struct Device(Arc<Mutex<State>>);
 
 struct State {
     /// What reads see.
@@ -84,6 +84,8 @@ struct State {
     unanswered: Vec<Done>,
     /// Whether syncs do nothing.
     lies: bool,
+    /// The time that the next sync takes besides its own.
+    stall: Duration,
     dice: StdRng,
 }
 
@@ -142,6 +144,7 @@ impl Device {
             off: false,
             unanswered: Vec::new(),
             lies: false,
+            stall: Duration::ZERO,
             dice: StdRng::seed_from_u64(seed),
         })))
     }
@@ -151,22 +154,26 @@ impl Device {
     }
 
     /// Has its syncs do nothing from now on.
+    #[cfg(test)]
     pub(super) fn lie(&self) {
         self.state().lies = true;
     }
 
     /// Has the power go at the next write but so many.
+    #[cfg(test)]
     pub(super) fn cut_after(&self, writes: u64) {
         let mut state = self.state();
         state.cut_at = Some(state.written + writes + 1);
     }
 
     /// Has the power stay on.
+    #[cfg(test)]
     pub(super) fn spare(&self) {
         self.state().cut_at = None;
     }
 
     /// Whether the power went by itself: its process is to be ended at once.
+    #[cfg(test)]
     pub(super) fn is_off(&self) -> bool {
         self.state().off
     }
@@ -187,6 +194,16 @@ impl Device {
         // They may hold this device.
         drop(guard);
         drop((waiting, unanswered));
+    }
+
+    /// Delays the next sync.
+    pub(super) fn stall(&self, time: Duration) {
+        self.state().stall = time;
+    }
+
+    /// Looks at what would survive a power cut.
+    pub(super) fn with_synced<T>(&self, look: impl FnOnce(&MemoryStore) -> T) -> T {
+        look(&self.state().synced)
     }
 
     /// What reads see now.
@@ -232,7 +249,11 @@ impl Device {
             false => SYNC_MAX,
         };
         let time = state.dice.random_range(Duration::ZERO..longest);
-        Some((waiting, state.written, time))
+        Some((
+            waiting,
+            state.written,
+            time + std::mem::take(&mut state.stall),
+        ))
     }
 }
 

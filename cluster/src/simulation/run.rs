@@ -167,7 +167,9 @@ fn until_agreed(world: &mut World<'_>) {
     let mut why = None;
     for _ in 0..AGREED_MAX {
         // The cluster may go on to place replicas elsewhere, by itself.
-        why = disagreement(&world.processes, &world.view());
+        let stores = world.processes.iter();
+        let stores = stores.map(|(id, one)| (*id, one.device.copy())).collect();
+        why = disagreement(&stores, &world.view());
         if why.is_none() {
             return;
         }

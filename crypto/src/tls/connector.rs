@@ -5,14 +5,13 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use enfilade_net::{Connector, Stream};
 use http::Uri;
 use hyper_rustls::MaybeHttpsStream;
-use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioIo;
 use rustls::pki_types::ServerName;
 use rustls::{AlertDescription, CertificateError, Error};
 use tokio::io::AsyncReadExt as _;
-use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tower::{BoxError, Service, ServiceExt as _};
 
@@ -22,12 +21,12 @@ use super::peer::{PeerTls, Protocol, SERVER_NAME};
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A connection to a peer.
-pub type PeerStream = MaybeHttpsStream<TokioIo<TcpStream>>;
+pub type PeerStream = MaybeHttpsStream<TokioIo<Stream>>;
 
 /// Connects to `http://host:port` with one [`Protocol`].
 #[derive(Debug, Clone)]
 pub struct PeerConnector {
-    tcp: HttpConnector,
+    tcp: Connector,
     tls: Option<PeerTls>,
     fall_back: bool,
 }
@@ -40,11 +39,8 @@ struct UnknownAuthority;
 impl PeerConnector {
     /// Creates a connector that never uses TLS.
     pub fn plaintext(connect_timeout: Duration) -> Self {
-        let mut tcp = HttpConnector::new();
-        tcp.set_connect_timeout(Some(connect_timeout));
-        tcp.set_nodelay(true);
         Self {
-            tcp,
+            tcp: enfilade_net::connector(connect_timeout),
             tls: None,
             fall_back: false,
         }

@@ -2,9 +2,10 @@
 //!
 //! A job can change the fields that selected a version, such as its location, before it has
 //! finished with it. The versions in progress are therefore kept in the task's checkpoint, and stay
-//! selected when the task resumes.
+//! selected when the task resumes. A split leaves the checkpoint with the parent, so a task also
+//! reads those of the job's other tasks.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
 use enfilade_core::api::search::{Condition, Filter};
 use enfilade_core::api::work::ScannedVersion;
@@ -12,7 +13,7 @@ use enfilade_placement::Stamp;
 use parking_lot::Mutex;
 use sha2::{Digest as _, Sha256};
 
-use super::state::CHECKPOINT_MAX;
+use super::state::{CHECKPOINT_MAX, TaskState};
 use super::{JobError, TaskContext};
 
 /// The selection of one attempt of a task.
@@ -20,18 +21,39 @@ pub(crate) struct Selection {
     filter: Filter,
     /// The [`entry`] of each version in progress, oldest first.
     begun: Mutex<VecDeque<[u8; 8]>>,
+    /// The entries of other tasks, whose partitions may have held this one's keys.
+    inherited: BTreeSet<[u8; 8]>,
 }
 
 impl Selection {
     /// Compiles the condition, and reads the task's checkpoint.
     ///
     /// # Errors
-    /// `Failed` when the expression is invalid.
-    pub(crate) fn resume(task: &TaskContext, condition: &Condition) -> Result<Self, JobError> {
+    /// `Failed` when the expression is invalid; `Retry` when a partition does not respond.
+    pub(crate) async fn resume(
+        task: &TaskContext,
+        condition: &Condition,
+    ) -> Result<Self, JobError> {
         let filter = Filter::new(condition).map_err(|error| JobError::Failed(error.to_string()))?;
         let checkpoint = task.checkpoint();
         let begun = Mutex::new(checkpoint.as_chunks().0.iter().copied().collect());
-        Ok(Self { filter, begun })
+        let mut inherited = BTreeSet::new();
+        // A split raises the fence, so the first holder of a task inherits nothing.
+        if task.fence > 1 {
+            let partitions = task.store().metadata.work().status().await?;
+            let others = partitions
+                .iter()
+                .filter(|it| it.partition != task.partition);
+            for other in others.filter_map(|it| it.task(task.row)) {
+                let checkpoint = hex::decode(TaskState::of(other).checkpoint).unwrap_or_default();
+                inherited.extend(checkpoint.as_chunks().0);
+            }
+        }
+        Ok(Self {
+            filter,
+            begun,
+            inherited,
+        })
     }
 
     /// Runs `visit` if a search would find the version, or if an earlier attempt began with it.
@@ -47,7 +69,7 @@ impl Selection {
         // An expression can be slow, and the lease is renewed on this thread.
         tokio::task::yield_now().await;
         let entry = entry(&version.key, version.record.stamp);
-        if !self.begun.lock().contains(&entry) {
+        if !self.inherited.contains(&entry) && !self.begun.lock().contains(&entry) {
             if !version.current || !self.filter.matches(&version.key, &version.record) {
                 return Ok(());
             }

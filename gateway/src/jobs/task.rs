@@ -9,9 +9,10 @@ use bytes::Bytes;
 use enfilade_core::api::class::ClassCatalog;
 use enfilade_core::api::command::{KeyOp, Outcome, Refusal};
 use enfilade_core::api::key::RowPrefix;
-use enfilade_core::api::root::Bucket;
+use enfilade_core::api::level::Level;
+use enfilade_core::api::root::{Bucket, RootCommand, RootRefusal};
 use enfilade_core::api::work::{JobId, Queue, ScanCursor, TaskOp};
-use enfilade_placement::{PartitionId, RequestId};
+use enfilade_placement::{BucketId, PartitionId, RequestId};
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
@@ -156,6 +157,28 @@ impl TaskContext {
                 self.partition,
                 skew.as_secs()
             ))),
+        }
+    }
+
+    /// Waits until no process can commit a write that it prepared under the bucket's earlier
+    /// settings. Such a write queues nothing, and could commit behind a scan.
+    ///
+    /// # Errors
+    /// `Retry` while the bucket is being changed or deleted.
+    pub(crate) async fn outlast_writes(&self, bucket: BucketId) -> Result<(), JobError> {
+        let store = self.store();
+        store.view.refresh().await?;
+        let known = store.view.bucket(bucket);
+        store.env.clock.sleep(store.view.lease()).await;
+        // A command may stay in flight for minutes. Below level 3, nothing can fence it.
+        let can_fence = Level::new(store.view.root().level) >= Level::THIRD;
+        let Some(revision) = known.filter(|_| can_fence).map(|known| known.revision) else {
+            return Ok(());
+        };
+        let renew = RootCommand::RenewBucket { bucket, revision };
+        match store.metadata.root(store.request(), renew).await? {
+            Ok(_) | Err(RootRefusal::NotFound(_)) => Ok(()),
+            Err(refusal) => Err(JobError::Retry(refusal.to_string())),
         }
     }
 

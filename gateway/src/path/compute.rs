@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use enfilade_core::env;
 use tokio::sync::Semaphore;
 use tokio::task::JoinHandle;
 
@@ -27,7 +28,7 @@ impl Compute {
         job: impl FnOnce() -> T + Send + 'static,
     ) -> JoinHandle<T> {
         let slot = Arc::clone(&self.slots).acquire_owned().await;
-        tokio::task::spawn_blocking(move || {
+        env::spawn_blocking(move || {
             let output = job();
             drop(slot);
             output

@@ -232,6 +232,7 @@ impl Outbox<'_> {
             | Amendment::MarkCopy { .. }
             | Amendment::DropCopy { .. }
             | Amendment::DropLocal { .. }
+            | Amendment::ChangeTier { .. }
             | Amendment::Relocate { .. }
             | Amendment::Reclassify { .. }
             | Amendment::Extracted(_)

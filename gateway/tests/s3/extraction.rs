@@ -336,3 +336,20 @@ async fn a_migrated_object_is_read_in_place_and_an_outage_delays_no_other() {
     assert_eq!(manifests.len(), 2);
     assert!(!format!("{manifests:?}").contains("image.width"));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_write_that_is_in_flight_during_the_whole_backfill_is_extracted() {
+    let fixture = start().await;
+    let (_node, barrier) = (fixture.run_extraction(), Arc::new(Barrier::new(2)));
+    let held = Turn::Held(Arc::clone(&barrier));
+    fixture.cluster.metadata.next([held]);
+    let backfill = async {
+        barrier.wait().await;
+        assert_eq!(fixture.extract(ON).await.objects, 0);
+        barrier.wait().await;
+    };
+    let (put, ()) = tokio::join!(fixture.client.put("/data/late", png(7, 100)), backfill);
+    put.expect(200);
+    fixture.queued(Queue::Extraction, 0).await;
+    assert_eq!(fixture.width("late").await, Some(7));
+}

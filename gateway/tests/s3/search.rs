@@ -281,6 +281,15 @@ async fn a_job_moves_what_a_search_finds() {
 
 #[tokio::test(start_paused = true)]
 async fn a_resumed_job_finishes_a_version_that_no_longer_matches() {
+    resume_after_the_tag_is_gone(false).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_child_of_a_split_finishes_a_version_that_no_longer_matches() {
+    resume_after_the_tag_is_gone(true).await;
+}
+
+async fn resume_after_the_tag_is_gone(splits: bool) {
     let fixture = Fixture::start().await;
     let (cluster, root, mut id) = (&fixture.cluster, &fixture.client, None);
     put(root, "a", "show=north").await;
@@ -293,6 +302,9 @@ async fn a_resumed_job_finishes_a_version_that_no_longer_matches() {
         cluster.job_until(job, |job| job.error.is_some()).await;
         let untag = call("DELETE", "/data/a").query("tagging", "");
         root.send(untag).await.expect(204);
+        if splits {
+            crate::jobs::split(cluster, "data", "a").await;
+        }
         id = Some(job);
     };
     fixture.unmounted(COLD, while_down).await;

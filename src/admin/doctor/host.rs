@@ -5,6 +5,7 @@ use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use enfilade_core::env;
 use enfilade_host::limits::{self, Limits};
 use enfilade_host::memory;
 use rustix::fs::StatVfsMountFlags;
@@ -53,7 +54,7 @@ pub async fn examine(limits: &Limits, folders: Folders) -> HostReport {
 
 async fn describe_all(folders: Folders) -> Option<Vec<FolderReport>> {
     let permit = EXAMINING.acquire().await.ok()?;
-    let described = tokio::task::spawn_blocking(move || {
+    let described = env::spawn_blocking(move || {
         let _permit = permit;
         let drives = folders.drives.iter().map(|path| describe(path, false));
         let metadata = folders.metadata.iter().map(|path| describe(path, true));

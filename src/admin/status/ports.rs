@@ -4,10 +4,10 @@
 use std::io;
 use std::time::Duration;
 
+use enfilade_net::Stream;
 use enfilade_placement::Enclosure;
 use futures::StreamExt as _;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use crate::model::UnreachablePort;
@@ -73,7 +73,7 @@ async fn probe(enclosure: u32, port: &'static str, address: String) -> Option<Un
 /// that is stuck. An HTTP/1 server answers the request, and an HTTP/2 server sends its settings.
 pub async fn exchange(address: &str) -> Result<(), String> {
     let answered = async {
-        let connected = timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await;
+        let connected = timeout(CONNECT_TIMEOUT, Stream::connect(address)).await;
         let mut stream = connected.map_err(|_| io::Error::other("the connection timed out"))??;
         stream
             .write_all(b"GET / HTTP/1.1\r\nhost: probe\r\n\r\n")

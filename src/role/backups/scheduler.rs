@@ -9,13 +9,12 @@ use enfilade_admin::backups::{self as summary, chosen, metrics};
 use enfilade_cluster::backup;
 use enfilade_core::api::MetadataClient;
 use enfilade_core::api::root::RootView;
-use enfilade_core::env::Env;
+use enfilade_core::env::{self, Env};
 use enfilade_core::workers::Supervisor;
 use enfilade_host::settings::backup::BackupConfig;
 use enfilade_placement::{DriveState, EnclosureId};
 use enfilade_storage_node::server::StorageNode;
-use parking_lot::Mutex;
-use tokio::sync::watch;
+use tokio::sync::{Mutex, watch};
 use tokio::task::JoinError;
 use tokio_util::sync::CancellationToken;
 
@@ -37,7 +36,7 @@ const RETRY_MAX: Duration = Duration::from_secs(600);
 const STOP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The enclosures of one process take turns: a metadata replica serves few exports at a time.
-static TURN: Mutex<()> = Mutex::new(());
+static TURN: Mutex<()> = Mutex::const_new(());
 
 /// The supervised workers that keep backups and the move journal on the drives of one enclosure.
 pub(crate) struct Scheduler {
@@ -121,7 +120,7 @@ impl Worker {
         let period = self.config.interval.0.unwrap_or(SCAN_PERIOD);
         let mut pause = START_DELAY;
         loop {
-            let round = tokio::task::spawn_blocking(move || {
+            let round = env::spawn_blocking(move || {
                 self.round();
                 self
             });
@@ -162,7 +161,7 @@ impl Worker {
         {
             return;
         }
-        let _turn = TURN.lock();
+        let _turn = env::block_on(TURN.lock());
         let began = clock.now();
         let delay = match self.take(&stores, &backups, &view) {
             // Backups that are slow for their interval run at most half of the time.

@@ -11,12 +11,11 @@ use enfilade_core::api::MetadataClient;
 use enfilade_core::api::encoding::encode;
 use enfilade_core::api::error::MetadataError;
 use enfilade_core::api::restore::{ExportPart, ExportQuery};
-use enfilade_core::env::Env;
+use enfilade_core::env::{self, Env};
 use enfilade_host::files;
 use enfilade_placement::choose::FILL_LIMIT_PERCENT;
 use enfilade_storage_node::engine::{Engine, SpaceUsage};
 use enfilade_storage_node::server::StorageNode;
-use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
@@ -96,7 +95,7 @@ impl Store {
             metadata,
             abort,
         };
-        let written = Handle::current().block_on(async {
+        let written = env::block_on(async {
             catalog::remove(&partial)?;
             let manifest = tokio::select! {
                 () = stop.cancelled() => return Ok(None),

@@ -10,11 +10,12 @@ use std::time::Duration;
 
 use anyhow::Result;
 use enfilade_core::api::root::RootView;
+use enfilade_core::env::spawn_blocking;
 use enfilade_host::files::{self, Secrecy};
 use enfilade_host::settings::NodeConfig;
 use enfilade_placement::{ClusterId, EnclosureId};
 use enfilade_storage_node::drive::file::{BACKUPS, FileDrive};
-use tokio::task::{JoinHandle, spawn_blocking};
+use tokio::task::JoinHandle;
 
 use crate::role::backups;
 

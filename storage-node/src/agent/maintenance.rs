@@ -6,6 +6,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use enfilade_core::api::heartbeat::ScrubSummary;
+use enfilade_core::env;
 
 use super::Context;
 use crate::engine::{CompactError, Engine, ShardKey, ShardStats, Throttle};
@@ -132,7 +133,7 @@ pub(super) async fn watch_scrub(context: Arc<Context>) {
                 continue;
             };
             let look = move || engine.scrub_coverage(within).ok();
-            let Ok(Some(state)) = tokio::task::spawn_blocking(look).await else {
+            let Ok(Some(state)) = env::spawn_blocking(look).await else {
                 continue;
             };
             let scrub = ScrubSummary {

@@ -90,7 +90,7 @@ impl DriveSpec {
 
     /// An in-memory drive that already has a superblock.
     #[cfg(any(test, feature = "test-util"))]
-    pub fn memory(id: DriveId, slot: u32, drive: &crate::drive::memory::MemoryDrive) -> Self {
+    pub fn memory(id: DriveId, slot: u32, drive: &(impl Drive + Clone)) -> Self {
         let drive = drive.clone();
         let open = move |_: Option<&Path>| {
             let superblock =

@@ -20,6 +20,7 @@ use enfilade_core::api::document::DocumentQuery;
 use enfilade_core::api::moves::{Flip, Intent, Reason, Stage, may_move};
 use enfilade_core::api::qos::BuiltIn;
 use enfilade_core::api::root::{LedgerRange, RootCommand, RootRefusal, RootReply};
+use enfilade_core::bugs::Bug;
 use enfilade_placement::{IntentId, Volume, VolumeState};
 use tokio::task::{AbortHandle, JoinSet};
 
@@ -95,6 +96,11 @@ pub(super) async fn carry_out(context: Arc<Context>) {
         if !intents.is_empty() {
             follow_share(&context, &mut share_read).await;
         }
+        while let Some(done) = work.try_join_next() {
+            if let Ok((id, outcome)) = done {
+                note(&context, &mut later, id, outcome);
+            }
+        }
         let wanted = |id: &IntentId| intents.iter().any(|(intent, _)| intent.id == *id);
         later.retain(|id, _| wanted(id));
         running.retain(|id, one| {
@@ -168,16 +174,17 @@ fn note(
     id: IntentId,
     outcome: Result<(), RepairError>,
 ) {
+    let now = context.node.host().env.clock.now();
     match outcome {
+        // The view may list the intent for a while after it has ended.
         Ok(()) => {
-            later.remove(&id);
+            later.insert(id, (now + AGAIN, 0));
         }
         Err(error) => {
             tracing::warn!(intent = %id, %error, "shard move failed; retrying");
             context.node.host().metrics.repair.put_off.inc();
             let tries = later.get(&id).map_or(0, |(_, tries)| *tries);
             let pause = (AGAIN * 2u32.saturating_pow(tries)).min(AGAIN_MAX);
-            let now = context.node.host().env.clock.now();
             later.insert(id, (now + pause, tries + 1));
         }
     }
@@ -244,7 +251,10 @@ async fn make(
         let new = named.get(suspects..).unwrap_or_default();
         patient(&volume).distrust(new).await?;
         suspects = named.len();
-        let mut lacks = patient(&volume).make_whole(context, rebuild).await?;
+        let mut lacks = match Bug::FlipBeforeVerification.is_on() {
+            true => Vec::new(),
+            false => patient(&volume).make_whole(context, rebuild).await?,
+        };
         if lacks.len() > WAITING_MAX {
             lacks = vec![LedgerRange::Whole];
         }

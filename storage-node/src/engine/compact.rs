@@ -29,6 +29,7 @@ use super::throttle::background::Throttle;
 use super::{Engine, EngineError, SHARDS, Shard, ShardStats, lock};
 use crate::api::Cause;
 use crate::drive::{DriveError, DriveFile};
+use crate::sync;
 
 /// Approximate bytes copied per step.
 const STEP_BYTES: u64 = 1024 * 1024;
@@ -90,6 +91,22 @@ impl Drop for CompactionGuard {
     }
 }
 
+/// Removes the partial log of a compaction whose task panics or is cancelled.
+struct Cleanup(Option<Arc<Mutex<Option<Compaction>>>>);
+
+impl Drop for Cleanup {
+    fn drop(&mut self) {
+        let Some(held) = self.0.take() else { return };
+        let abandon = move || {
+            if let Some(left) = lock(&held).take() {
+                left.abandon();
+            }
+        };
+        // Without a thread, the file stays until the next compaction or engine open.
+        let _ = sync::spawn("compact-cleanup".to_owned(), abandon);
+    }
+}
+
 /// The result of a compaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct CompactionStats {
@@ -130,6 +147,8 @@ pub(crate) struct Compaction {
     /// The log has been copied up to this offset.
     caught_up: u64,
     synced: u64,
+    /// Whether the successor has become the log.
+    switched: bool,
     _turn: CompactionGuard,
 }
 
@@ -174,6 +193,7 @@ impl Compaction {
             start: log.tail,
             caught_up: log.tail,
             synced: 0,
+            switched: false,
             _turn: turn,
         })
     }
@@ -310,6 +330,7 @@ impl Compaction {
             .rename(&key.successor(), &key.file())
             .and_then(|()| engine.drive().sync_folder(SHARDS));
         renamed.map_err(|error| engine.fail_at("switch to a compacted log", &error))?;
+        self.switched = true;
         let (next, freed) = self.next.done()?;
         let after = next.tail;
         let bad = engine.told(engine.rows().all_bad(self.next.id, 1))?;
@@ -331,7 +352,7 @@ impl Compaction {
         let Self {
             engine, old, next, ..
         } = self;
-        if engine.check_alive().is_err() {
+        if self.switched || engine.check_alive().is_err() {
             return;
         }
         match engine.drive().remove(&old.key.successor()) {
@@ -387,7 +408,9 @@ impl Engine {
         let engine = Arc::clone(self);
         let begun = self.aside(move || Compaction::begin(&engine, key)).await?;
         let held = Arc::new(Mutex::new(Some(begun)));
+        let mut cleanup = Cleanup(Some(Arc::clone(&held)));
         let outcome = self.drive_compaction(&held, key, throttle).await;
+        cleanup.0 = None;
         let left = lock(&held).take();
         let metrics = &self.host.metrics.upkeep;
         match &outcome {

@@ -11,6 +11,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use crc_fast::{CrcAlgorithm, checksum_combine};
 use enfilade_core::api::record::{Blob, Extent};
+use enfilade_core::env;
 use enfilade_placement::VolumeId;
 
 use super::stripe::{DecodedStripe, sets};
@@ -223,7 +224,7 @@ impl Examination<'_> {
             }
             Ok::<Tally, ErasureError>(tally)
         };
-        let taken = tokio::task::spawn_blocking(take).await;
+        let taken = env::spawn_blocking(take).await;
         let stopped = |_| EngineError::Failed("the decoder task was aborted".to_owned());
         let tally = taken.map_err(stopped)??;
         // Release the memory before throttling, so that repairs do not wait for a sample.

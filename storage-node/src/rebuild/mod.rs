@@ -17,6 +17,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use enfilade_core::api::record::{Blob, Layout};
+use enfilade_core::env;
 use enfilade_placement::{BlobId, Epoch, Profile};
 use parking_lot::Mutex;
 
@@ -354,7 +355,7 @@ impl Rebuild {
             };
             units.iter().zip(&found).map(one).collect()
         };
-        let decoded: Result<_, ErasureError> = tokio::task::spawn_blocking(decode)
+        let decoded: Result<_, ErasureError> = env::spawn_blocking(decode)
             .await
             .map_err(|_| EngineError::Failed("the decoder task was aborted".to_owned()))?;
         Ok(decoded?)

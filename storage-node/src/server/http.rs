@@ -9,11 +9,11 @@ use bytes::Bytes;
 use enfilade_core::connections::{Acceptor, Connection, Stream};
 use enfilade_core::descriptors::Port;
 use enfilade_crypto::tls::peer::{PeerTls, Rejection};
+use enfilade_net::Listener;
 use http::StatusCode;
 use hyper_util::server::graceful::Watcher;
 use serde::Serialize;
 use subtle::ConstantTimeEq;
-use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
@@ -58,7 +58,7 @@ impl HttpServer {
     /// # Errors
     /// If the listener has no local address.
     pub fn start(
-        listener: TcpListener,
+        listener: impl Into<Listener>,
         node: Arc<StorageNode>,
         credential: &str,
     ) -> std::io::Result<Self> {
@@ -67,13 +67,18 @@ impl HttpServer {
 
     /// Like [`HttpServer::start`], with at most `connections` open at a time.
     pub(crate) fn start_limited(
-        listener: TcpListener,
+        listener: impl Into<Listener>,
         node: Arc<StorageNode>,
         credential: &str,
         connections: usize,
     ) -> std::io::Result<Self> {
         let expected = format!("Bearer {credential}").into();
-        Self::start_with(listener, node, Admission::Fixed(expected), connections)
+        Self::start_with(
+            listener.into(),
+            node,
+            Admission::Fixed(expected),
+            connections,
+        )
     }
 
     /// Like [`HttpServer::start`], but accepts mutual TLS and follows the credentials and the mode
@@ -82,15 +87,20 @@ impl HttpServer {
     /// # Errors
     /// If the listener has no local address.
     pub fn start_tls(
-        listener: TcpListener,
+        listener: impl Into<Listener>,
         node: Arc<StorageNode>,
         tls: PeerTls,
     ) -> std::io::Result<Self> {
-        Self::start_with(listener, node, Admission::Peers(tls), CONNECTIONS_MAX)
+        Self::start_with(
+            listener.into(),
+            node,
+            Admission::Peers(tls),
+            CONNECTIONS_MAX,
+        )
     }
 
     fn start_with(
-        listener: TcpListener,
+        listener: Listener,
         node: Arc<StorageNode>,
         admission: Admission,
         connections: usize,

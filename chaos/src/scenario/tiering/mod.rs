@@ -1,7 +1,6 @@
 //! Migration and recall under load, with kills, a partition split and a faulty tier. The cluster is
 //! then deleted, and a new one recovers its objects from the tier.
 
-mod garbage;
 mod operator;
 mod recovery;
 mod rounds;
@@ -22,6 +21,7 @@ use crate::check::{Finding, Kind};
 use crate::client::{Failure, Version};
 use crate::cluster::{self, Deployment, Login, Nodes};
 use crate::history::{Action, Value};
+use crate::tier::garbage;
 use crate::tier::{Fault, Tier};
 use crate::workload::keys::KEPT;
 use operator::{Operator, TIER};

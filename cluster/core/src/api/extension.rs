@@ -493,6 +493,14 @@ pub enum Amendment {
         /// As [`Extension::Tagged`].
         changed_ms: u64,
     },
+    /// Like [`Self::DropLocal`], and releases the confirmed copies on the tier that was the storage
+    /// class, unless it is in `keep`. Needs level 3.
+    ChangeTier {
+        /// As in [`Self::DropLocal`].
+        class: RemoteId,
+        /// As in [`Self::DropLocal`].
+        keep: Vec<RemoteId>,
+    },
 }
 
 /// A version or an upload of a key, whose owner is requested.

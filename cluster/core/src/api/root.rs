@@ -410,6 +410,14 @@ pub enum RootCommand {
     /// Leaves this many bucket ids unused, so that a copied cluster issues none that its original
     /// does (PROTOCOLS 4).
     SkipBucketIds(u64),
+    /// Supersedes a bucket's revision without changing the bucket, in the phases of
+    /// [`RootCommand::SetVersioning`]. No write that was prepared under it commits afterwards.
+    RenewBucket {
+        /// The bucket.
+        bucket: BucketId,
+        /// The revision to supersede.
+        revision: u64,
+    },
 }
 
 impl RootCommand {
@@ -420,7 +428,7 @@ impl RootCommand {
             | Self::CreateBucketWith { .. }
             | Self::IfBucket { .. }
             | Self::OpenPoolVolume { .. } => Level::SECOND,
-            Self::EndRetention | Self::SkipBucketIds(_) => Level::THIRD,
+            Self::EndRetention | Self::SkipBucketIds(_) | Self::RenewBucket { .. } => Level::THIRD,
             _ => Level::FIRST,
         }
     }

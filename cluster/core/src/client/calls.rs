@@ -380,7 +380,9 @@ impl<T: Transport> MetadataClient for Client<T> {
         };
         match guarded {
             RootCommand::BeginDeleteBucket { .. } => self.delete_bucket(request, command).await,
-            RootCommand::SetVersioning { .. } => self.set_versioning(request, command).await,
+            RootCommand::SetVersioning { .. } | RootCommand::RenewBucket { .. } => {
+                self.set_versioning(request, command).await
+            }
             RootCommand::CreateBucketWith { .. } => self.create_bucket(request, command).await,
             _ => {
                 self.propose_root(request, command, &mut self.effort())

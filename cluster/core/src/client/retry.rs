@@ -9,9 +9,9 @@ use enfilade_placement::{EnclosureId, PartitionId, RequestId};
 use super::hints::Hints;
 use super::views::{RoutedView, ViewCache};
 use crate::api::Result;
-use crate::api::command::GroupTime;
+use crate::api::command::{GroupTime, Refusal};
 use crate::api::error::{MetadataError, Retry};
-use crate::api::root::RootView;
+use crate::api::root::{RootRefusal, RootView};
 use crate::call::{Answer, Call};
 use crate::env::Env;
 
@@ -125,6 +125,12 @@ impl<T: Transport> Client<T> {
             let error = match self.transport.call(replica, call, limit).await {
                 Ok(answer) => {
                     self.leaders.set(group, Some(replica));
+                    // The cached time is stale if the group has caught up after a pause.
+                    if let Answer::Outcome(Err(Refusal::Expired))
+                    | Answer::Root(Err(RootRefusal::Expired)) = answer
+                    {
+                        self.times.set(group, None);
+                    }
                     return Ok(answer);
                 }
                 Err(error) => error,

@@ -144,3 +144,52 @@ impl<T: Transport> Client<T> {
         Ok(GroupTime(time.0.saturating_add(DEADLINE_MS)))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use enfilade_placement::{BucketId, ClusterId, EnclosureId, Profile, RequestId};
+
+    use super::*;
+    use crate::api::MetadataClient as _;
+    use crate::api::command::{Conditions, KeyOp, Refusal, WriteRequest};
+    use crate::api::memory::MemoryMetadata;
+    use crate::api::root::{BootstrapParams, RootCommand, RootRefusal};
+    use crate::env::Env;
+    use crate::testing::FaultyMetadata;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_group_that_catches_up_costs_a_client_one_request() {
+        let birth = BootstrapParams {
+            cluster: ClusterId::new(1),
+            profile: Profile::new(4, 2).unwrap(),
+            volume_target: 1 << 30,
+            open_volumes: 0,
+            replicas: vec![EnclosureId::new(1)],
+        };
+        let env = Env::seeded(1);
+        let client = FaultyMetadata::around(MemoryMetadata::born(birth, env.clone()), env);
+        let expired = async |number| {
+            let request = RequestId::new(number);
+            let root = client.root(request, RootCommand::EndMoves(Vec::new()));
+            let write = client.write(WriteRequest {
+                request,
+                bucket: BucketId::new(1),
+                revision: 1,
+                key: "key".to_owned(),
+                op: KeyOp::Delete {
+                    version: None,
+                    conditions: Conditions::default(),
+                    modified_ms: 0,
+                },
+            });
+            [
+                root.await.unwrap() == Err(RootRefusal::Expired),
+                write.await.unwrap() == Err(Refusal::Expired),
+            ]
+        };
+        assert_eq!(expired(1).await, [false; 2]);
+        client.inner.advance(Duration::from_secs(3600));
+        assert_eq!(expired(2).await, [true; 2]);
+        assert_eq!(expired(3).await, [false; 2]);
+    }
+}

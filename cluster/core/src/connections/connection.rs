@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
+use enfilade_net::Stream;
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
@@ -186,16 +187,15 @@ impl Drop for CallState {
 
 /// A TCP connection that counts against the limit of its port until it is dropped.
 pub struct Connection {
-    stream: TcpStream,
+    stream: Stream,
     activity: Activity,
     entry: (Arc<Table>, u64),
 }
 
 impl Connection {
-    pub(super) fn new(stream: TcpStream, activity: Activity, entry: (Arc<Table>, u64)) -> Self {
-        if let Err(error) = stream
-            .set_nodelay(true)
-            .and_then(|()| limit_unsent(&stream))
+    pub(super) fn new(stream: Stream, activity: Activity, entry: (Arc<Table>, u64)) -> Self {
+        if let Some(socket) = enfilade_net::socket(&stream)
+            && let Err(error) = socket.set_nodelay(true).and_then(|()| limit_unsent(socket))
         {
             tracing::debug!(%error, "failed to set socket options");
         }
@@ -217,7 +217,7 @@ impl Connection {
     }
 
     /// Waits for the next byte without consuming it. `None` at the end of the stream.
-    pub(super) async fn peek(&self) -> io::Result<Option<u8>> {
+    pub(super) async fn peek(&mut self) -> io::Result<Option<u8>> {
         let mut byte = [0];
         let len = std::future::poll_fn(|cx| {
             let outcome = self.stream.poll_peek(cx, &mut ReadBuf::new(&mut byte));

@@ -1,6 +1,7 @@
 //! An accepted connection after its TLS handshake, if it has one.
 
 use std::io::{self, IoSlice};
+use std::panic::AssertUnwindSafe;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -8,13 +9,15 @@ use std::time::Duration;
 
 use enfilade_crypto::tls::ServerConfig;
 use enfilade_crypto::tls::peer::PeerTls;
+use futures::FutureExt as _;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_rustls::LazyConfigAcceptor;
 use tokio_rustls::rustls::server::Acceptor;
 use tokio_rustls::server::TlsStream;
 use tonic::transport::server::Connected;
 
-use super::{Activity, Connection};
+use super::{Activity, Connection, WORKER};
+use crate::workers;
 
 /// The time from the first byte of a handshake to its end.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -47,7 +50,7 @@ impl Stream {
     /// # Errors
     /// When the connection is closed, the handshake fails or times out, or `choose` returns `None`.
     pub async fn accept(
-        connection: Connection,
+        mut connection: Connection,
         choose: impl FnOnce(Option<&str>) -> Option<Arc<ServerConfig>>,
     ) -> io::Result<Self> {
         if connection.peek().await? != Some(HANDSHAKE_RECORD) {
@@ -73,7 +76,10 @@ impl Stream {
             return Some(Self::Plain(connection));
         };
         let address = connection.peer_ip();
-        let accepted = Self::accept(connection, |_| Some(tls.server_config())).await;
+        // The metadata port runs its handshakes inside its accept loop.
+        let accepting = AssertUnwindSafe(Self::accept(connection, |_| Some(tls.server_config())));
+        let report = |panic| workers::report_panic(WORKER, panic);
+        let accepted = accepting.catch_unwind().await.map_err(report).ok()?;
         let log = |error: &io::Error| tracing::debug!(?address, %error, "peer handshake failed");
         accepted.inspect_err(log).ok()
     }

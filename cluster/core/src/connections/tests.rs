@@ -1,6 +1,7 @@
 use std::net::SocketAddr;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
 use tokio_util::sync::CancellationToken;
 
 use super::*;
@@ -146,4 +147,52 @@ fn a_stalled_response_is_the_last_to_give_way() {
     assert_eq!(choose(&[stalled, keep_alive]), Some("keep-alive"));
     assert_eq!(choose(&[stalled]), Some("stalled"));
     assert_eq!(choose(&[(Idle::Stalled, seconds(9), "slow")]), None);
+}
+
+/// The runtime's clock, which panics when it is next read after `panics` was set.
+struct Treacherous {
+    clock: Arc<dyn Clock>,
+    panics: Arc<AtomicBool>,
+}
+
+#[async_trait::async_trait]
+// tidy: allow time: it injects a panic, and takes the time from the runtime
+impl Clock for Treacherous {
+    fn now(&self) -> Duration {
+        assert!(!self.panics.swap(false, Ordering::Relaxed), "injected");
+        self.clock.now()
+    }
+
+    fn wall_ms(&self) -> u64 {
+        self.clock.wall_ms()
+    }
+
+    async fn sleep(&self, time: Duration) {
+        self.clock.sleep(time).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_panic_while_accepting_costs_one_connection_and_is_counted() {
+    pace();
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap();
+    let [in_accept, in_handler] = [(); 2].map(|()| Arc::new(AtomicBool::new(false)));
+    let clock = Arc::new(Treacherous {
+        clock: Env::real().clock,
+        panics: Arc::clone(&in_accept),
+    });
+    let panics = Arc::clone(&in_handler);
+    let handler = move |connection, watcher| {
+        assert!(!panics.swap(false, Ordering::Relaxed), "injected");
+        echo(connection, watcher)
+    };
+    let acceptor = Acceptor::new(listener, Port::S3, 8, LONG, clock);
+    tokio::spawn(acceptor.serve(std::future::pending(), LONG, handler));
+    for (count, panics) in (1..).zip([in_accept, in_handler]) {
+        panics.store(true, Ordering::Relaxed);
+        is_served(&mut TcpStream::connect(address).await.unwrap(), b'a').await;
+        assert!(is_served(&mut TcpStream::connect(address).await.unwrap(), b'a').await);
+        assert_eq!(workers::PANICS.with_label_values(&[WORKER]).get(), count);
+    }
 }

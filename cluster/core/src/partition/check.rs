@@ -10,15 +10,16 @@ use crate::api::query::Usage;
 use crate::api::record::{Blob, CONTENT_IN_RECORD_MAX, ObjectRecord, Place, VersionKind};
 use crate::api::residency::{COPIES_MAX, CopyState, Restore};
 use crate::partition::apply::ack_garbage::bit;
+use crate::partition::copies::{self, RemoteCounts};
 use crate::partition::journal::Replayed;
 use crate::partition::keys::{self, Kind, Side};
 use crate::partition::part::PartRow;
-use crate::partition::read;
 use crate::partition::state::{
     self, CompletedUpload, CondemnedBlob, Garbage, Owner, Range, RetainedVersion, Settings,
     StoredResult,
 };
 use crate::partition::upload::UploadRow;
+use crate::partition::{outbox, read};
 use crate::rows::{Rows, RowsError, Table};
 use crate::typed;
 
@@ -98,6 +99,24 @@ pub fn sums(
     counted.retain(|_, usage| some(usage));
     truth.retain(|_, usage| some(usage));
     Ok([counted, truth])
+}
+
+/// A partition's share of the counters of remotes, and a recount of its versions. Their sums over
+/// all partitions must be equal.
+///
+/// # Errors
+/// When rows cannot be read or decoded.
+pub fn remote_sums(rows: &dyn Rows, group: PartitionId) -> Result<[RemoteCounts; 2], RowsError> {
+    let (side, mut truth) = (Side::new(group), RemoteCounts::new());
+    if let Some(range) = state::range(rows, side)? {
+        let check = Check::new(rows, side, range)?;
+        for table in [Table::Latest, Table::Versions] {
+            for (_, record) in check.all(table)? {
+                copies::tally(&mut truth, &record, 1);
+            }
+        }
+    }
+    Ok([outbox::remotes(rows, side)?.into_iter().collect(), truth])
 }
 
 struct Check<'r> {

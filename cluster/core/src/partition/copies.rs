@@ -1,7 +1,7 @@
 //! Bookkeeping for remote copies: usage counters, and the outbox entries that keep a tier in step
 //! with the records.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::api::key::RowPrefix;
 use crate::api::record::{ObjectRecord, VersionKind};
@@ -11,6 +11,34 @@ use crate::partition::keyed::{KeyRows, signed};
 use crate::partition::outbox;
 use crate::rows::{RowsError, Table};
 use crate::typed;
+
+/// Counters, or changes to them, by remote.
+pub type RemoteCounts = BTreeMap<RemoteId, RemoteUsage>;
+
+/// Counts a version's remote copies as added (1) or removed (-1). A delete marker has no data,
+/// so its source does not count.
+pub(super) fn tally(remotes: &mut RemoteCounts, record: &ObjectRecord, times: i64) {
+    let residency = record.residency();
+    if residency.copies.is_empty() || record.kind == VersionKind::DeleteMarker {
+        return;
+    }
+    let bytes = signed(record.stored_len()) * times;
+    for copy in &residency.copies {
+        let only = |state| i64::from(copy.state == state) * times;
+        *remotes.entry(copy.remote).or_default() += RemoteUsage {
+            copies: times,
+            bytes: bytes * i64::from(copy.state != CopyState::Pending),
+            damaged: only(CopyState::Damaged),
+            sources: only(CopyState::Source),
+            ..RemoteUsage::default()
+        };
+    }
+    if let Some(class) = residency.class.filter(|_| !record.is_local()) {
+        let usage = remotes.entry(class).or_default();
+        usage.migrated += times;
+        usage.migrated_bytes += bytes;
+    }
+}
 
 impl KeyRows<'_, '_> {
     /// Appends an entry for this key to a queue.
@@ -22,31 +50,6 @@ impl KeyRows<'_, '_> {
         outbox::push(
             self.txn, self.side, self.now, queue, at.bucket, &at.key, item,
         )
-    }
-
-    /// Counts a version's remote copies as added (1) or removed (-1). A delete marker has no data,
-    /// so its source does not count.
-    pub(super) fn tally_copies(&mut self, record: &ObjectRecord, times: i64) {
-        let residency = record.residency();
-        if residency.copies.is_empty() || record.kind == VersionKind::DeleteMarker {
-            return;
-        }
-        let bytes = signed(record.stored_len()) * times;
-        for copy in &residency.copies {
-            let only = |state| i64::from(copy.state == state) * times;
-            *self.remotes.entry(copy.remote).or_default() += RemoteUsage {
-                copies: times,
-                bytes: bytes * i64::from(copy.state != CopyState::Pending),
-                damaged: only(CopyState::Damaged),
-                sources: only(CopyState::Source),
-                ..RemoteUsage::default()
-            };
-        }
-        if let Some(class) = residency.class.filter(|_| !record.is_local()) {
-            let usage = self.remotes.entry(class).or_default();
-            usage.migrated += times;
-            usage.migrated_bytes += bytes;
-        }
     }
 
     /// Queues the removal of all copies of a deleted version.

@@ -14,6 +14,7 @@ use crate::api::key::RowPrefix;
 use crate::api::record::{Blob, Content, ObjectRecord, Place, VersionKind};
 use crate::api::residency::{Residency, Restore};
 use crate::api::work::{Item, Queue};
+use crate::bugs::Bug;
 use crate::partition::apply::bucket::settings;
 use crate::partition::keyed::{KeyRows, summary};
 use crate::partition::keys::{self, Kind, Side};
@@ -55,7 +56,8 @@ fn load(rows: &dyn Rows, side: Side) -> Result<Option<JournalRow>, RowsError> {
 impl KeyRows<'_, '_> {
     /// Queues the location of a version that has moved. Its blobs must be stored already.
     pub(super) fn record_move(&mut self, record: &ObjectRecord) -> Result<(), RowsError> {
-        let Some(journal) = load(self.txn, self.side)? else {
+        let journal = load(self.txn, self.side)?;
+        let Some(journal) = journal.filter(|_| !Bug::NoMoveJournal.is_on()) else {
             return Ok(());
         };
         let row = self.row.as_bytes();

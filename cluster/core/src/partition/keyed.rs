@@ -13,6 +13,7 @@ use crate::api::query::Usage;
 use crate::api::record::{Blob, ObjectRecord, Place, VersionKind};
 use crate::api::residency::RemoteId;
 use crate::api::work::{RemoteUsage, VersionSummary};
+use crate::partition::copies;
 use crate::partition::keys::{self, Kind, Side};
 use crate::partition::part::PartRow;
 use crate::partition::state::{self, CondemnedBlob, Garbage, Owner, RetainedVersion, Settings};
@@ -170,7 +171,7 @@ impl<'t, 'a> KeyRows<'t, 'a> {
 
     /// Counts a version as added (1) or removed (-1).
     fn tally(&mut self, record: &ObjectRecord, current: bool, times: i64) {
-        self.tally_copies(record, times);
+        copies::tally(&mut self.remotes, record, times);
         let bytes = signed(record.len) * times;
         if record.kind == VersionKind::DeleteMarker {
             self.usage.markers += times;

@@ -8,10 +8,11 @@ use enfilade_placement::{BucketId, Incarnation, PartitionId};
 use crate::api::encoding::encode;
 use crate::api::key::RowPrefix;
 use crate::api::root::Bucket;
+pub use crate::partition::copies::RemoteCounts;
 use crate::partition::keys::{Kind, Side};
 use crate::partition::state::{self, Settings};
-use crate::partition::{journal, tasks};
-use crate::rows::{RowWrite, Rows, RowsError, Table};
+use crate::partition::{copies, journal, outbox, tasks};
+use crate::rows::{RowWrite, Rows, RowsError, Table, Txn};
 use crate::typed;
 
 /// Stamp increment, so that stamps allocated after the backup are never reused (PROTOCOLS 4): half
@@ -26,18 +27,23 @@ const STAMPS_PER_INCARNATION: u64 = 1 << 20;
 /// incarnation and that of the backup.
 ///
 /// Drops the keys of buckets deleted during the backup, and any split in progress. Ends all leases.
-/// Bucket settings come from the root state instead ([`settings`]).
+/// Bucket settings come from the root state instead ([`settings`]). The remote copies of dropped
+/// versions are subtracted from `dropped`.
 pub fn row(
     buckets: &BTreeMap<BucketId, Bucket>,
     elapsed: u32,
     table: Table,
     key: &[u8],
     value: Vec<u8>,
+    dropped: &mut RemoteCounts,
 ) -> Result<Option<Vec<u8>>, RowsError> {
     let is_known = |id: &[u8]| {
         let id = id.first_chunk().map(|id| u64::from_be_bytes(*id));
         id.is_some_and(|id| buckets.contains_key(&BucketId::new(id)))
     };
+    if matches!(table, Table::Latest | Table::Versions) && !is_known(key) {
+        copies::tally(dropped, &typed::decode(table, key, &value)?, -1);
+    }
     if table != Table::Side {
         return Ok(is_known(key).then_some(value));
     }
@@ -67,12 +73,13 @@ pub fn row(
 
 /// Builds the rows that depend on the new incarnation: that of the move journal, and the bucket
 /// settings of the root state. The root leader resumes unfinished changes, as after a crash
-/// (PROTOCOLS 6).
+/// (PROTOCOLS 6). Also corrects the counters of remotes by what [`row`] has `dropped`.
 pub fn settings(
     rows: &dyn Rows,
     group: PartitionId,
     incarnation: Incarnation,
     buckets: &BTreeMap<BucketId, Bucket>,
+    dropped: &RemoteCounts,
 ) -> Result<Vec<RowWrite>, RowsError> {
     let side = Side::new(group);
     let Some(range) = state::range(rows, side)? else {
@@ -94,5 +101,10 @@ pub fn settings(
         }
     };
     let journal = journal::restored(rows, side, incarnation)?;
-    Ok(here.map(write).chain(journal).collect())
+    let mut counters = Txn::new(rows);
+    for (remote, change) in dropped {
+        outbox::count_remote(&mut counters, side, *remote, *change)?;
+    }
+    let writes = here.map(write).chain(journal);
+    Ok(writes.chain(counters.into_writes()).collect())
 }

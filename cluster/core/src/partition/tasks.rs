@@ -4,6 +4,7 @@ use bytes::Bytes;
 
 use crate::api::command::{GroupTime, KeyReply, Outcome, Refusal};
 use crate::api::work::{JobId, Task, TaskOp};
+use crate::bugs::Bug;
 use crate::partition::keys::{Kind, Side};
 use crate::partition::outbox;
 use crate::rows::{Rows, RowsError, Table, Txn};
@@ -32,7 +33,7 @@ pub(super) fn holds(
     job: JobId,
     fence: Option<u64>,
 ) -> Result<bool, RowsError> {
-    Ok(admits(&load(rows, side, job)?, fence))
+    Ok(admits(&load(rows, side, job)?, fence) || Bug::IgnoredJobFence.is_on())
 }
 
 fn admits(task: &Task, fence: Option<u64>) -> bool {

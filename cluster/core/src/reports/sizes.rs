@@ -9,6 +9,7 @@ use std::time::Duration;
 use enfilade_placement::{DriveId, Topology, Volume, VolumeId};
 
 use crate::api::heartbeat::ShardHeartbeat;
+use crate::bugs::Bug;
 
 /// Sizes are kept in this unit, which allows for shards of 4 TiB.
 const UNIT: u64 = 1024;
@@ -75,7 +76,8 @@ impl LiveSizes {
     /// The size of each member; `None` if none has been reported. A member without a current report
     /// is at most as large as the largest that has one.
     fn members<'a>(&'a self, volume: &'a Volume) -> Option<impl Iterator<Item = u64> + 'a> {
-        let reported = self.reported.get(&volume.id)?;
+        let reported = self.reported.get(&volume.id);
+        let reported = reported.filter(|_| !Bug::RecordedSizes.is_on())?;
         let of = |member: usize| reported.get(member).copied().unwrap_or(UNKNOWN);
         let is_known = |size: &u32| *size != UNKNOWN;
         let current = volume.present().filter(|one| !self.absent.contains(&one.1));
@@ -89,6 +91,9 @@ impl LiveSizes {
     /// The size of an unreported volume's shards: the recorded size, scaled down to the usage of
     /// its drives.
     fn estimate(&self, volume: &Volume) -> u64 {
+        if Bug::RecordedSizes.is_on() {
+            return volume.bytes;
+        }
         let shares = volume.present().filter_map(|one| self.shares.get(&one.1));
         let (sum, count) = shares.fold((0, 0), |(sum, count), share| (sum + share, count + 1));
         let bytes = (u128::from(volume.bytes) * sum).checked_div(count * WHOLE);

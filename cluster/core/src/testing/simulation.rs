@@ -1,14 +1,21 @@
 //! Keeps all work on the current thread while a simulation runs on it.
 
+mod coroutine;
+
 use std::cell::Cell;
 use std::ops::ControlFlow;
 
 use tokio::sync::mpsc;
 
+pub use self::coroutine::may_block;
+pub(crate) use self::coroutine::{block_on, thread};
+use crate::api::level::Level;
 use crate::env::Give;
 
 thread_local! {
     static RUNNING: Cell<bool> = const { Cell::new(false) };
+    /// The newest level that processes support if they start now, as if of an older release.
+    pub static NEWEST_LEVEL: Cell<Level> = const { Cell::new(Level::NEWEST) };
 }
 
 /// Whether a simulation runs on this thread.

@@ -316,10 +316,13 @@ impl ControlLoop {
                 command,
             })
         };
-        // Never propose an interval twice, even if it fails: group time may lag but must not run
-        // ahead.
-        lead.told = now;
+        // Never propose an interval again that may have been appended: group time may lag but must
+        // not run ahead. A leader whose lease has run out, as after a pause, appends nothing.
+        let before = std::mem::replace(&mut lead.told, now);
         let told = tokio::time::timeout(PROPOSE_MAX, group.propose(Bytes::from(command))).await;
+        if matches!(told, Ok(Err(MetadataError::NotLeader { .. }))) {
+            lead.told = before;
+        }
         let committed = matches!(told, Ok(Ok(_)));
         if !committed {
             tracing::debug!(group = %group.id, "failed to commit a clock tick");

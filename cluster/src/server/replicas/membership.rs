@@ -14,6 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use enfilade_core::bugs::Bug;
 use enfilade_placement::{EnclosureId, IntentId, PartitionId, RequestId};
 use openraft::{BasicNode, ChangeMembers, Instant as _};
 
@@ -219,7 +220,7 @@ impl MetadataService {
             self.lead(group, PartitionCommand::Replicas { change })
                 .await?;
         }
-        Ok(last <= change)
+        Ok(last <= change || Bug::StaleReplicaChange.is_on())
     }
 
     /// Whether these voters could elect a leader: every new voter and a majority overall must be

@@ -9,6 +9,7 @@ use enfilade_placement::{ChainId, EnclosureState, RequestId};
 use super::harness::{Cluster, FIRST, bucket, get, put};
 use crate::api::MetadataClient;
 use crate::api::root::{Addresses, RootCommand, RootReply};
+use crate::call::{Answer, Call};
 use crate::client::in_process;
 use crate::partition;
 
@@ -144,5 +145,20 @@ async fn a_restarted_replica_votes_for_nobody_until_the_leases_it_gave_have_run_
     assert!(!may_vote());
     eventually(async || may_vote()).await;
     assert_eq!(cluster.leader(FIRST).await, leader);
+    cluster.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn group_time_includes_a_pause_that_outlasts_the_lease() {
+    const PAUSE: Duration = Duration::from_secs(3600);
+    let cluster = Cluster::start(1).await;
+    bucket(&*cluster.client(), "bucket").await;
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    tokio::time::advance(PAUSE).await;
+    until("the pause is counted", async || {
+        let time = cluster.service(1).call(&Call::Time { group: FIRST }).await;
+        matches!(time, Ok(Answer::Time(time)) if u128::from(time.0) >= PAUSE.as_millis())
+    })
+    .await;
     cluster.stop().await;
 }

@@ -21,10 +21,10 @@ use enfilade_core::descriptors::Port;
 use enfilade_core::env::Env;
 use enfilade_crypto::keyring::Keyring;
 use enfilade_crypto::tls::server::ServerTls;
+use enfilade_net::Listener;
 use enfilade_storage_node::api::Nodes;
 use futures::future::BoxFuture;
 use tokio::io::DuplexStream;
-use tokio::net::TcpListener;
 
 use crate::front::access::AccessObserver;
 use crate::front::s3::{Backend, S3Settings};
@@ -283,18 +283,18 @@ impl Gateway {
 
     /// Serves until `shutdown` completes, then stops accepting connections and gives in-flight
     /// requests [`S3Settings::drain_time`] to finish.
-    pub async fn serve(&self, listener: TcpListener, shutdown: impl Future<Output = ()>) {
-        self.serve_with(listener, None, shutdown).await;
+    pub async fn serve(&self, listener: impl Into<Listener>, shutdown: impl Future<Output = ()>) {
+        self.serve_with(listener.into(), None, shutdown).await;
     }
 
     /// Like [`Gateway::serve`], but over TLS only. A plaintext request gets an error that says so.
     pub async fn serve_tls(
         &self,
-        listener: TcpListener,
+        listener: impl Into<Listener>,
         tls: ServerTls,
         shutdown: impl Future<Output = ()>,
     ) {
-        self.serve_with(listener, Some(tls), shutdown).await;
+        self.serve_with(listener.into(), Some(tls), shutdown).await;
     }
 
     /// Serves HTTP/1.1 on an in-memory connection until it closes, for a client that reached
@@ -311,7 +311,7 @@ impl Gateway {
 
     async fn serve_with(
         &self,
-        listener: TcpListener,
+        listener: Listener,
         tls: Option<ServerTls>,
         shutdown: impl Future<Output = ()>,
     ) {
@@ -328,7 +328,7 @@ impl Gateway {
     /// Neither generic nor `async`, so that the server is compiled here and not in each caller.
     fn accept(
         &self,
-        listener: TcpListener,
+        listener: Listener,
         tls: Option<ServerTls>,
         stop: CancellationToken,
     ) -> BoxFuture<'_, ()> {

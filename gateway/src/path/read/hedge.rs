@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use enfilade_core::api::key::ObjectKey;
+use enfilade_core::env;
 use enfilade_placement::{BlobId, Volume};
 use enfilade_storage_node::api::error::ShardError;
 use enfilade_storage_node::api::read::{FragmentFault, FragmentRange, FragmentRead, ReadRequest};
@@ -331,7 +332,7 @@ impl GroupRead {
         }
         let codec = self.inner.codecs.get(shape.profile);
         let codec = codec.map_err(|error| refused(shape, &error))?;
-        let decode = tokio::task::spawn_blocking(move || {
+        let decode = env::spawn_blocking(move || {
             let _lease = lease;
             let chunks = stripes.into_iter();
             let chunks = chunks.map(|stripe| stripe.finish(&codec, shape));

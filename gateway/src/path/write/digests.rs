@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use enfilade_core::api::record::ChecksumAlgorithm;
+use enfilade_core::env;
 use tokio::task::JoinHandle;
 
 use super::window::ended_early;
@@ -150,7 +151,10 @@ impl Md5Chain {
         (bytes, lease): Piece,
         backlog: Option<usize>,
     ) -> Result<(), WriteError> {
-        if let Self::Here(md5) = self {
+        // The lanes are threads, which a simulation cannot schedule.
+        if let Self::Here(md5) = self
+            && !env::is_simulated()
+        {
             *self = Self::Lanes(Lanes::shared().open(std::mem::take(md5)));
         }
         match self {

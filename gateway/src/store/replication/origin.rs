@@ -2,6 +2,7 @@
 
 use enfilade_core::api::extension::ReplicaOrigin;
 use enfilade_core::api::record::ObjectRecord;
+use enfilade_core::bugs::Bug;
 use enfilade_placement::{BucketId, Stamp};
 use http::{HeaderMap, HeaderValue};
 
@@ -46,6 +47,7 @@ pub(crate) fn of(source: &str, record: &ObjectRecord) -> ReplicaOrigin {
 pub(crate) fn is_later(this: &ReplicaOrigin, other: &ReplicaOrigin) -> bool {
     match this.cluster == other.cluster {
         true => precedes(other, this),
+        false if Bug::OlderReplicaWins.is_on() => false,
         false => (this.modified_ms, &this.cluster) > (other.modified_ms, &other.cluster),
     }
 }

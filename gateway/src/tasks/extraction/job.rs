@@ -48,8 +48,7 @@ impl Handler for BucketScan {
             return Ok(());
         };
         if task.checkpoint().is_empty() {
-            // Until its lease ends, another process may act on the previous setting.
-            store.env.clock.sleep(store.view.lease()).await;
+            task.outlast_writes(self.bucket).await?;
             task.save(Bytes::from_static(b"waited")).await?;
         }
         store.view.refresh().await?;

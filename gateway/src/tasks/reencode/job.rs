@@ -51,8 +51,7 @@ impl Handler for Conversion {
             return Ok(());
         }
         if task.checkpoint().is_empty() {
-            // Until its lease ends, a gateway may commit in the old class and queue nothing.
-            store.env.clock.sleep(store.view.lease()).await;
+            task.outlast_writes(self.bucket).await?;
             task.save(Bytes::from_static(b"waited")).await?;
         }
         store.view.refresh().await?;

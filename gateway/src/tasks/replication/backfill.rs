@@ -39,8 +39,7 @@ impl Handler for Backfill {
     async fn run(&self, task: &TaskContext) -> Result<(), JobError> {
         let store = task.store();
         if !self.dry_run {
-            // Until its lease ends, a gateway may write without the configuration, behind the scan.
-            store.env.clock.sleep(store.view.lease()).await;
+            task.outlast_writes(self.bucket).await?;
         }
         store.view.refresh().await?;
         let deleted = || JobError::Failed("the bucket was deleted".to_owned());

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use enfilade_core::api::key::ObjectKey;
 use enfilade_core::api::residency::{RemoteId, Restore};
 use enfilade_core::api::work::{Item, OutboxEntry, Queue};
+use enfilade_core::bugs::Bug;
 
 use super::inventory::{has_lasting, outlives_release};
 use super::locks::{apply_lift, is_locked_on_tier};
@@ -52,6 +53,9 @@ async fn drain_owned<F: Future<Output = Result<(), JobError>> + Send>(
             }
             if owns {
                 return work.await;
+            }
+            if Bug::RehearsalDeletes.is_on() {
+                return Err(JobError::Retry("the tier has another owner".to_owned()));
             }
             task.skip("discarded, because this cluster does not own the tier");
             Ok(())

@@ -168,9 +168,11 @@ impl Handler for Move {
         let Some(bucket) = find_bucket(task.store(), self.bucket).await? else {
             return Err(JobError::Failed("the bucket was deleted".to_owned()));
         };
-        let selection = self.condition.as_ref();
-        let selection = selection.map(|condition| Selection::resume(task, condition));
-        let (selection, goal) = (&selection.transpose()?, &goal);
+        let selection = match &self.condition {
+            Some(condition) => Some(Selection::resume(task, condition).await?),
+            None => None,
+        };
+        let (selection, goal) = (&selection, &goal);
         task.scan(
             vec![(bucket, self.prefix.clone())],
             |_, version| self.has_work(&version.record).then_some(()),

@@ -6,6 +6,7 @@
 use enfilade_core::api::command::{KeyOp, Outcome, Refusal};
 use enfilade_core::api::extension::{Amendment, Extension, NewContent};
 use enfilade_core::api::key::ObjectKey;
+use enfilade_core::api::level::Level;
 use enfilade_core::api::record::{ObjectRecord, VersionKind};
 use enfilade_core::api::residency::{CopyState, RemoteCopy, RemoteId, Restore};
 use enfilade_core::api::root::Bucket;
@@ -268,8 +269,13 @@ impl<'a> Version<'a> {
                     let old = record.residency().class;
                     left = old.filter(|old| *old != class && !goal.copies.contains(old));
                     let keep = required.copies;
-                    self.amend(record, Amendment::DropLocal { class, keep })
-                        .await?
+                    // Below level 3, only this call remembers to release the copy on that tier.
+                    let at_once = Level::new(store.view.root().level) >= Level::THIRD;
+                    let change = match left.is_some() && at_once {
+                        true => Amendment::ChangeTier { class, keep },
+                        false => Amendment::DropLocal { class, keep },
+                    };
+                    self.amend(record, change).await?
                 }
                 Step::Recall(until_ms) => recall(self, found, until_ms).await?,
                 Step::Keep(restore) => self.amend(record, Amendment::Restore(restore)).await?,
@@ -472,6 +478,7 @@ impl<'a> Version<'a> {
         let sets_class = matches!(
             amendment,
             Amendment::DropLocal { .. }
+                | Amendment::ChangeTier { .. }
                 | Amendment::Reclassify { .. }
                 | Amendment::Extension(Extension::Class(_))
         );

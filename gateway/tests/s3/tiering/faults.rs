@@ -1,13 +1,17 @@
 //! Tiers that are down, or have lost or altered their data.
 
 use std::fs;
+use std::sync::Arc;
+use std::time::Duration;
 
 use enfilade_core::api::residency::CopyState;
 use enfilade_core::api::root::RootCommand;
 use enfilade_core::env::Env;
+use enfilade_core::testing::Turn;
 use enfilade_gateway::jobs;
 use enfilade_gateway::jobs::MoveAction::{Migrate, Premigrate, Recall};
 use enfilade_placement::{EnclosureId, EnclosureState};
+use tokio::sync::Barrier;
 
 use super::fixture::{COLD, DEEP, Fixture, Options, flip_byte};
 use crate::encryption::fixture::{FRAME, noise};
@@ -224,4 +228,39 @@ async fn the_description_of_another_bucket_with_the_same_id_is_never_replaced() 
     assert!(format!("{job:?}").contains("belongs to another bucket"));
     assert_eq!(fs::read(description(&copy)).unwrap(), before);
     assert!(copy.record("key").await.is_local() && copy.manifests(COLD).is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_crash_after_any_step_of_a_move_between_tiers_leaves_no_copy_on_the_first() {
+    for steps in 1..=3 {
+        let fixture = with_object().await;
+        fixture.run(Migrate, COLD).await;
+        let cluster = &fixture.cluster;
+        let barrier = Arc::new(Barrier::new(2));
+        let held = || Turn::Held(Arc::clone(&barrier));
+        cluster.metadata.next((0..=steps).map(|_| held()));
+        let spec = fixture.spec(Migrate, DEEP, Options::default());
+        let job = jobs::submit(&*cluster.metadata, &Env::real(), spec).await;
+        let job = job.unwrap();
+        for _ in 0..2 * steps {
+            barrier.wait().await;
+        }
+        tokio::select! {
+            _ = barrier.wait() => {
+                cluster.kill_jobs();
+                cluster.metadata.advance(Duration::from_secs(60));
+                cluster.run_jobs();
+            }
+            _ = cluster.job_until(job, |job| job.state.has_ended()) => {}
+        }
+        let has_ended = |job: &jobs::JobReport| {
+            fixture.tick();
+            job.state.has_ended()
+        };
+        assert_eq!(cluster.job_until(job, has_ended).await.failed, 0);
+        let record = fixture.record("key").await;
+        let tiers = record.residency().copies.iter().map(|copy| copy.remote);
+        assert_eq!(tiers.collect::<Vec<_>>(), [DEEP], "after {steps} steps");
+        assert_intact(&fixture).await;
+    }
 }

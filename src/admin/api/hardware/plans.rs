@@ -6,6 +6,7 @@ use enfilade_core::api::class::ClassCatalog;
 use enfilade_core::api::moves::Subject;
 use enfilade_core::api::outlook::MoveForecast;
 use enfilade_core::api::root::RootView;
+use enfilade_core::env;
 use enfilade_host::plural::counted;
 use enfilade_placement::plan::pools::{self, ShardBytes};
 use enfilade_placement::plan::{self, Input, Refusal, Summary, Violations, Wait};
@@ -169,7 +170,7 @@ pub(super) async fn dry_run(facts: &Facts, change: &Change) -> Result<DryRun, Ad
     let catalog = facts.catalog();
     let labels = catalog.iter().flat_map(ClassCatalog::labels).collect();
     let (_, obstacle) = blocked::obstacle(facts, &topology, &leaving);
-    let planned = tokio::task::spawn_blocking(move || {
+    let planned = env::spawn_blocking(move || {
         let safe = |topology: &Topology, volumes: &[Volume]| {
             durability::durability(
                 &view,

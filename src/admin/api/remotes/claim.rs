@@ -2,6 +2,7 @@
 
 use enfilade_core::api::level::Level;
 use enfilade_core::api::work::Queue;
+use enfilade_core::bugs::Bug;
 use enfilade_core::env::Env;
 use enfilade_gateway::remotes::{self, OWNER_LEASE, Remote};
 use enfilade_remote::{Marker, RemoteError, TierStore};
@@ -61,7 +62,9 @@ pub(super) async fn claim(
             .iter()
             .map(|it| it.queue(Queue::Garbage(remote.id)));
         discarded = deletions.flatten().map(|queue| queue.len).sum();
-        empty_queues(&cluster, remote.id).await?;
+        if !Bug::RehearsalDeletes.is_on() {
+            empty_queues(&cluster, remote.id).await?;
+        }
         remote.owner = marker.owner;
         remote.begin_term(Env::real().random.next_u128() as u32);
         store(&cluster, &remote, revision).await?;

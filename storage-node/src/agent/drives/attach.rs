@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use enfilade_core::api::error::MetadataError;
 use enfilade_core::api::root::{RootCommand, RootRefusal, RootReply, RootView};
+use enfilade_core::env;
 use enfilade_placement::{DriveState, Generation};
 use tokio::sync::watch;
 
@@ -92,7 +93,7 @@ pub(crate) async fn attach(
         (Err(OpenError::Gone { .. } | OpenError::Other { .. }), Some(place)) => open(Some(&place)),
         (opened, _) => opened,
     };
-    let opened = tokio::task::spawn_blocking(opened).await;
+    let opened = env::spawn_blocking(opened).await;
     let (drive, superblock) = opened.map_err(|_| AttachError::Stopped)??;
     let identity = context.node.identity();
     if superblock.cluster != identity.cluster {
@@ -111,7 +112,7 @@ pub(crate) async fn attach(
     let (host, id) = (context.node.host().clone(), spec.id);
     let capacity = spec.capacity.map(enfilade_placement::units::ByteSize::get);
     let held = Arc::clone(&drive);
-    let engine = tokio::task::spawn_blocking(move || Engine::open(&host, held, id, capacity));
+    let engine = env::spawn_blocking(move || Engine::open(&host, held, id, capacity));
     let engine = engine.await.map_err(|_| AttachError::Stopped)??;
     let generation = count(context, spec, &drive, superblock, &engine).await?;
     suspect(&mut views, &engine, generation).await?;
@@ -200,7 +201,7 @@ async fn store(
 ) -> Result<Superblock, AttachError> {
     superblock.revision += 1;
     let (drive, written) = (Arc::clone(drive), superblock.clone());
-    let store = tokio::task::spawn_blocking(move || superblock::store(drive.as_ref(), &written));
+    let store = env::spawn_blocking(move || superblock::store(drive.as_ref(), &written));
     store.await.map_err(|_| AttachError::Stopped)??;
     Ok(superblock)
 }

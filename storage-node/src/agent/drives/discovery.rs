@@ -9,6 +9,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use enfilade_core::env;
 use enfilade_placement::DriveId;
 use enfilade_placement::units::ByteSize;
 use parking_lot::Mutex;
@@ -79,7 +80,7 @@ pub(in crate::agent) async fn scan(context: Arc<Context>, discovery: Arc<Discove
             let superblock = &found.superblock;
             superblock.cluster == identity.cluster && superblock.incarnation <= identity.incarnation
         };
-        let found = tokio::task::spawn_blocking(move || look(on.as_ref(), &of));
+        let found = env::spawn_blocking(move || look(on.as_ref(), &of));
         let mut found = found.await.unwrap_or_default();
         found.retain(ours);
         // A drive that is being moved can appear twice in one scan, so require two scans.

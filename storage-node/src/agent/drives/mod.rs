@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use enfilade_core::env;
 use enfilade_placement::{DriveState, Generation};
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -301,7 +302,7 @@ async fn follow(context: &Context, engine: &Arc<Engine>, generation: Generation)
             let writes = idle || state == DriveState::Slow;
             probes = probes.wrapping_add(1);
             let (probed, cluster) = (Arc::clone(engine), context.node.identity().cluster);
-            let task = tokio::task::spawn_blocking(move || probed.probe(cluster, writes));
+            let task = env::spawn_blocking(move || probed.probe(cluster, writes));
             probing = Some(PendingProbe { task, begun: now });
         }
         if !context.pause(settings.heartbeat).await {
@@ -320,7 +321,7 @@ pub(super) async fn checkpoint(context: Arc<Context>) {
             let Some(engine) = context.engine(drive) else {
                 continue;
             };
-            let kept = tokio::task::spawn_blocking(move || engine.checkpoint()).await;
+            let kept = env::spawn_blocking(move || engine.checkpoint()).await;
             if let Ok(Err(error)) = kept {
                 tracing::warn!(%drive, %error, "failed to checkpoint the drive index");
             }

@@ -4,7 +4,7 @@ use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 
 use enfilade_core::api::command::GroupTime;
-use enfilade_core::api::moves::{Flip, Intent, MoveOrder, Reason};
+use enfilade_core::api::moves::{Flip, Intent, MoveOrder, Reason, Stage};
 use enfilade_core::api::record::{Blob, Layout};
 use enfilade_core::api::restore::Recovery;
 use enfilade_core::api::root::{Addresses, LedgerRange, RootCommand, RootReply};
@@ -618,4 +618,24 @@ async fn after_a_restore_a_source_is_kept_for_what_the_member_lacks_unless_that_
     context.claims.note_member(old.id(), key, true);
     until("the old shard is dropped", is_dropped).await;
     ward.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_intent_that_only_a_stale_view_lists_is_tried_once_a_second() {
+    let rig = Rig::new().await;
+    let before = rig.root.asked();
+    rig.root.set_intent(Intent {
+        id: enfilade_placement::IntentId::new(1),
+        volume: VolumeId::new(99),
+        member: 0,
+        from: None,
+        to: DRIVES[0],
+        reason: Reason::Repair,
+        stage: Stage::Make,
+        suspects: Vec::new(),
+    });
+    tokio::time::sleep(Duration::from_millis(2500)).await;
+    let asked = rig.root.asked() - before;
+    assert!((1..=3).contains(&asked), "{asked}");
+    rig.agent.shutdown().await;
 }

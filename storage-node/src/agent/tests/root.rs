@@ -13,6 +13,7 @@ use enfilade_core::api::garbage::{GarbageAck, GarbageEntry, GarbageQuery};
 use enfilade_core::api::heartbeat::{Heartbeat, HeartbeatReply};
 use enfilade_core::api::key::RowPrefix;
 use enfilade_core::api::level::Level;
+use enfilade_core::api::moves::{Intent, Moves};
 use enfilade_core::api::pending::{DueGarbage, PendingAnswer, PendingCall};
 use enfilade_core::api::reads::Retention;
 use enfilade_core::api::roles::{Role, RoleReport};
@@ -45,6 +46,7 @@ struct State {
     volumes: BTreeMap<VolumeId, Volume>,
     hidden: BTreeSet<VolumeId>,
     asked: usize,
+    moves: Moves,
     beats: Vec<Heartbeat>,
     fenced: Vec<(u8, Epoch)>,
     garbage: Vec<GarbageEntry>,
@@ -109,6 +111,10 @@ impl FakeRoot {
         self.change(|state| {
             state.volumes.remove(&volume);
         });
+    }
+
+    pub(super) fn set_intent(&self, intent: Intent) {
+        self.change(|state| state.moves.intents.push(intent));
     }
 
     pub(super) fn asked(&self) -> usize {
@@ -245,6 +251,7 @@ impl FakeRoot {
         let volumes = state.volumes.values().filter(shown);
         RootView {
             revision: state.revision,
+            moves: state.moves.clone(),
             volumes: volumes.map(|volume| (volume.id, volume.clone())).collect(),
             partitions: ids.map(|id| (id, partition(id))).collect(),
             level: match (&state.retention, &state.hints) {

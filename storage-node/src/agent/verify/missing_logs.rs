@@ -21,6 +21,7 @@ pub(crate) mod hear;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
+use enfilade_core::env;
 use enfilade_placement::{DriveId, Epoch, Volume, VolumeState};
 
 use self::hear::{PeerComparison, ScanProgress, Verdict};
@@ -96,7 +97,7 @@ async fn enter_vanished(context: &Context, engine: &Arc<Engine>) {
     }
     let (probed, cluster) = (Arc::clone(engine), context.node.identity().cluster);
     let probe = move || probed.probe(cluster, false);
-    let found = tokio::task::spawn_blocking(probe).await;
+    let found = env::spawn_blocking(probe).await;
     if !matches!(found, Ok(Probe::There)) || engine.failure().is_some() {
         return;
     }

@@ -211,6 +211,12 @@ impl FileState {
     ) {
         self.lose(random, former, made);
         self.now = self.durable.clone();
-        self.holes.clear();
+        // A hole whose punch was lost holds its data again.
+        let is_zero = |block: &[u8]| block == [0; BLOCK as usize];
+        let block = |number: u64| {
+            self.now
+                .get(size(number * BLOCK)..size((number + 1) * BLOCK))
+        };
+        self.holes.retain(|hole| block(*hole).is_some_and(is_zero));
     }
 }

@@ -1,5 +1,7 @@
 //! Compaction: what stays, what goes, and what happens meanwhile.
 
+use enfilade_core::testing::until;
+
 use super::*;
 use crate::drive::memory::Action;
 use crate::engine::compact::Compaction;
@@ -328,4 +330,35 @@ async fn wherever_compaction_or_a_drop_is_cut_off_nothing_is_lost_and_nothing_co
             }
         }
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_compaction_whose_task_panics_leaves_no_partial_log() {
+    use futures::FutureExt as _;
+
+    let (rig, shard) = (Rig::new(), key(1, 0));
+    let admission = rig.engine.admit(1).unwrap();
+    let append = append_of(shard, 1, 1, 0..12);
+    rig.engine.append(shard, append, admission).await.unwrap();
+    // Keeps the compaction from its switch.
+    let (release, released) = std::sync::mpsc::sync_channel::<()>(0);
+    let hold = commit::ExclusiveTask::new(move || released.recv().unwrap_or_default());
+    let mut held = Box::pin(rig.engine.order(shard, commit::Work::Alone(hold)));
+    assert!((&mut held).now_or_never().is_none());
+    let task = std::panic::AssertUnwindSafe(async {
+        let written = until("the successor has data", async || {
+            let log = rig.drive.content(&shard.successor());
+            log.is_some_and(|log| log.len() > 8192)
+        });
+        tokio::select! {
+            _ = rig.engine.compact(shard) => {}
+            () = written => panic!("injected"),
+        }
+    });
+    assert!(task.catch_unwind().await.is_err());
+    let is_gone = async || rig.drive.content(&shard.successor()).is_none();
+    until("the successor is removed", is_gone).await;
+    drop(release);
+    held.await.unwrap();
+    rig.engine.compact(shard).await.unwrap();
 }

@@ -53,6 +53,13 @@ pub(super) fn apply(
         Amendment::DropLocal { class, keep } => {
             drop_local(rows, &mut residency, &old, *class, keep)?
         }
+        Amendment::ChangeTier { class, keep } => {
+            let left = residency.class;
+            let left = left.filter(|left| left != class && !keep.contains(left));
+            let copies = &mut residency.copies;
+            copies.retain(|copy| Some(copy.remote) != left || !copy.state.is_confirmed());
+            drop_local(rows, &mut residency, &old, *class, keep)?
+        }
         Amendment::Attach { content, until_ms } => {
             attach(rows, &mut residency, &old, content, *until_ms)?
         }
@@ -143,7 +150,10 @@ fn amend(
         Amendment::Replication { remote, state } => residency.set_replication(*remote, *state),
         Amendment::Reclassify { class, .. } => result.set_class(class.clone()),
         // The caller applies these, because they change other rows too.
-        Amendment::DropLocal { .. } | Amendment::Attach { .. } | Amendment::Relocate { .. } => {}
+        Amendment::DropLocal { .. }
+        | Amendment::ChangeTier { .. }
+        | Amendment::Attach { .. }
+        | Amendment::Relocate { .. } => {}
     }
     Ok(result)
 }

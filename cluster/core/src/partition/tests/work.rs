@@ -255,7 +255,8 @@ fn a_restore_ends_leases_and_keeps_cursors_and_the_entries_of_deleted_buckets() 
     assert_eq!(machine.task_op(claim(0, false)), DONE);
     assert_eq!(machine.task_op(advance(1, false, None)), DONE);
     let restore = |(table, key, value): (_, Vec<u8>, _)| {
-        let value = restored::row(&BTreeMap::new(), 1, table, &key, value).unwrap();
+        let dropped = &mut BTreeMap::new();
+        let value = restored::row(&BTreeMap::new(), 1, table, &key, value, dropped).unwrap();
         RowWrite { table, key, value }
     };
     let writes = dump(&machine.rows).into_iter().map(restore).collect();

@@ -168,6 +168,9 @@ pub(super) fn command(
         RootCommand::SetVersioning { name, versioning } => {
             set_versioning::begin(state, name, *versioning)
         }
+        RootCommand::RenewBucket { bucket, revision } => {
+            set_versioning::renew(state, *bucket, *revision)
+        }
         RootCommand::EndSetVersioning { bucket, revision } => {
             set_versioning::end(state, *bucket, *revision)
         }

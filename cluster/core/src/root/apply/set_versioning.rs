@@ -34,6 +34,26 @@ pub(super) fn begin(
     Ok(RootReply::Bucket(bucket))
 }
 
+/// Begins a change to the present mode, unless a change has superseded `revision` already.
+pub(super) fn renew(
+    state: &mut State<'_, '_>,
+    id: BucketId,
+    revision: u64,
+) -> Result<RootReply, ApplyError> {
+    let found = state.load::<Bucket>(&keys::bucket(id))?;
+    let mut bucket = found.ok_or_else(|| not_found(format!("bucket: {id}")))?;
+    let is_due = bucket.revision <= revision;
+    if bucket.deleting || (is_due && bucket.pending.is_some()) {
+        return Err(RootRefusal::BucketBusy.into());
+    }
+    if is_due {
+        bucket.pending = Some(bucket.versioning);
+        bucket.revision += 1;
+        state.set(keys::bucket(id), &bucket)?;
+    }
+    Ok(RootReply::Bucket(bucket))
+}
+
 /// A bucket that was ever versioned keeps its versions: off becomes suspended, as in the
 /// partitions.
 pub(super) fn end(

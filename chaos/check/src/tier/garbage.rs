@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 /// and nothing else but its marker and the bucket descriptions. `names` are relative to its prefix.
 ///
 /// Recovery then shows that every version has a manifest, so none of the manifests is surplus.
-pub(super) fn check(names: &[&str], versions: usize) -> Result<(), String> {
+pub fn check(names: &[&str], versions: usize) -> Result<(), String> {
     let objects = names.iter().filter(|name| name.starts_with("objects/"));
     let copies: BTreeSet<&str> = objects
         .filter_map(|name| name.strip_suffix(".json"))

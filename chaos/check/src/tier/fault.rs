@@ -5,7 +5,7 @@ use http::request::Parts;
 
 /// A way in which the tier mishandles a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Fault {
+pub enum Fault {
     /// The connection closes, and the request has no effect.
     Down,
     /// The request takes effect late.
@@ -27,7 +27,7 @@ pub(crate) enum Fault {
 }
 
 impl Fault {
-    pub(crate) const ALL: [Fault; 9] = [
+    pub const ALL: [Fault; 9] = [
         Fault::Down,
         Fault::Slow,
         Fault::Throttling,
@@ -39,7 +39,7 @@ impl Fault {
         Fault::FalseNotFound,
     ];
 
-    pub(crate) fn name(self) -> &'static str {
+    pub fn name(self) -> &'static str {
         match self {
             Fault::Down => "down",
             Fault::Slow => "slow",

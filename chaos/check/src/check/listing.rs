@@ -9,10 +9,7 @@ use super::{Finding, Kind};
 use crate::history::{AUDITOR, Action, Entry, Operation, Value};
 
 /// Checks every listing.
-pub(crate) fn check(
-    operations: &[Operation],
-    registers: &BTreeMap<&str, Register<'_>>,
-) -> Vec<Finding> {
+pub fn check(operations: &[Operation], registers: &BTreeMap<&str, Register<'_>>) -> Vec<Finding> {
     let mut findings = Vec::new();
     for operation in operations.iter().filter(|operation| operation.is_acked()) {
         if let Action::List { prefix, listed } = &operation.action {
@@ -121,7 +118,7 @@ fn as_read<'a>(operation: &Operation, value: Option<&'a Value>) -> Read<'a> {
 }
 
 /// Converts listings to reads of all known keys under their prefix, for the linearizability check.
-pub(crate) fn reads<'a>(
+pub fn reads<'a>(
     operations: &'a [Operation],
     registers: &'a BTreeMap<&str, Register<'a>>,
 ) -> BTreeMap<&'a str, Vec<Read<'a>>> {

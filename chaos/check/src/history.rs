@@ -6,42 +6,42 @@
 use std::fs::File;
 use std::io::{BufWriter, Write};
 use std::path::Path;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 
 /// The client number of the auditor, which reads everything while the load is paused.
-pub(crate) const AUDITOR: u32 = u32::MAX;
+pub const AUDITOR: u32 = u32::MAX;
 
 /// The client number of the scenario, whose operations are faults.
-pub(crate) const SCENARIO: u32 = u32::MAX - 1;
+pub const SCENARIO: u32 = u32::MAX - 1;
 
 /// The fingerprint of one write's bytes.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub(crate) struct Value {
+pub struct Value {
     /// Bytes.
-    pub(crate) length: u64,
+    pub length: u64,
     /// The first half of SHA-256, in hex.
-    pub(crate) digest: String,
+    pub digest: String,
     /// The ETag without quotes: the expected one for a write, the received one for a read.
-    pub(crate) etag: String,
+    pub etag: String,
 }
 
 /// One line of a listing.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Entry {
-    pub(crate) key: String,
+pub struct Entry {
+    pub key: String,
     /// Bytes.
-    pub(crate) length: u64,
-    pub(crate) etag: String,
+    pub length: u64,
+    pub etag: String,
 }
 
 /// A request and the data of its response.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "action", rename_all = "lowercase")]
-pub(crate) enum Action {
+pub enum Action {
     /// An unconditional write, in one request or by multipart.
     Put {
         key: String,
@@ -73,7 +73,7 @@ pub(crate) enum Action {
 
 impl Action {
     /// The key that a write, delete or read is about.
-    pub(crate) fn key(&self) -> Option<&str> {
+    pub fn key(&self) -> Option<&str> {
         match self {
             Action::Put { key, .. }
             | Action::Create { key, .. }
@@ -87,7 +87,7 @@ impl Action {
 /// How an operation ended, as far as its client can know.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "outcome", rename_all = "lowercase")]
-pub(crate) enum Outcome {
+pub enum Outcome {
     /// The server acknowledged success.
     Acked,
     /// The condition of a write did not hold; nothing was written.
@@ -100,36 +100,46 @@ pub(crate) enum Outcome {
 
 /// One operation of one client.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Operation {
+pub struct Operation {
     /// Unique in the history; writes are recognised by it.
-    pub(crate) number: u64,
-    pub(crate) client: u32,
+    pub number: u64,
+    pub client: u32,
     /// Microseconds since the history began, before the request was sent.
-    pub(crate) start: u64,
+    pub start: u64,
     /// Microseconds since the history began, after the response was complete.
-    pub(crate) end: u64,
+    pub end: u64,
     #[serde(flatten)]
-    pub(crate) action: Action,
+    pub action: Action,
     #[serde(flatten)]
-    pub(crate) outcome: Outcome,
+    pub outcome: Outcome,
 }
 
 impl Operation {
-    pub(crate) fn is_acked(&self) -> bool {
+    pub fn is_acked(&self) -> bool {
         self.outcome == Outcome::Acked
     }
 }
 
 /// An operation that has begun.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Begun {
-    pub(crate) number: u64,
+pub struct Begun {
+    pub number: u64,
     start: u64,
+}
+
+impl Begun {
+    /// An effect of this operation that cannot begin until `delay` later, such as an expiry.
+    #[must_use]
+    pub fn after(self, delay: Duration) -> Begun {
+        let delay = u64::try_from(delay.as_micros()).unwrap_or(u64::MAX);
+        let start = self.start.saturating_add(delay);
+        Begun { start, ..self }
+    }
 }
 
 /// All operations of a run, in memory and in a file.
 #[derive(Debug)]
-pub(crate) struct History {
+pub struct History {
     began: Instant,
     inner: Mutex<Inner>,
 }
@@ -144,7 +154,7 @@ struct Inner {
 }
 
 impl History {
-    pub(crate) fn create(path: &Path) -> anyhow::Result<History> {
+    pub fn create(path: &Path) -> anyhow::Result<History> {
         let file = File::create(path).with_context(|| format!("creating {}", path.display()))?;
         Ok(History {
             began: Instant::now(),
@@ -158,12 +168,12 @@ impl History {
     }
 
     /// Microseconds since the history began.
-    pub(crate) fn now(&self) -> u64 {
+    pub fn now(&self) -> u64 {
         u64::try_from(self.began.elapsed().as_micros()).unwrap_or(u64::MAX)
     }
 
     /// Numbers an operation; called before its request is sent.
-    pub(crate) fn begin(&self) -> Begun {
+    pub fn begin(&self) -> Begun {
         let start = self.now();
         let mut inner = self.lock();
         let number = inner.next;
@@ -172,7 +182,7 @@ impl History {
     }
 
     /// Records the outcome of an operation, once its response is complete.
-    pub(crate) fn finish(&self, begun: Begun, client: u32, action: Action, outcome: Outcome) {
+    pub fn finish(&self, begun: Begun, client: u32, action: Action, outcome: Outcome) {
         let operation = Operation {
             number: begun.number,
             client,
@@ -191,7 +201,7 @@ impl History {
     }
 
     /// Records what the scenario does at this moment.
-    pub(crate) fn fault(&self, what: &str) {
+    pub fn fault(&self, what: &str) {
         let action = Action::Fault {
             what: what.to_owned(),
         };
@@ -202,7 +212,7 @@ impl History {
     ///
     /// # Errors
     /// The file could not be written, so the evidence is incomplete.
-    pub(crate) fn operations(&self) -> anyhow::Result<Vec<Operation>> {
+    pub fn operations(&self) -> anyhow::Result<Vec<Operation>> {
         let mut inner = self.lock();
         inner.file.flush().context("writing the history")?;
         if let Some(error) = inner.failed.take() {
@@ -214,8 +224,7 @@ impl History {
     }
 
     /// How many operations have ended.
-    #[cfg(test)]
-    pub(crate) fn count(&self) -> usize {
+    pub fn count(&self) -> usize {
         self.lock().operations.len()
     }
 
@@ -228,7 +237,7 @@ impl History {
 ///
 /// # Errors
 /// The file is unreadable or has an invalid line. A killed run may leave a truncated last line.
-pub(crate) fn read(path: &Path) -> anyhow::Result<Vec<Operation>> {
+pub fn read(path: &Path) -> anyhow::Result<Vec<Operation>> {
     let text = std::fs::read_to_string(path)
         .with_context(|| format!("reading the history {}", path.display()))?;
     let mut operations = Vec::new();

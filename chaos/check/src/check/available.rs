@@ -6,21 +6,21 @@ use crate::history::{AUDITOR, Action, Operation};
 
 /// Spans without service, in microseconds.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Availability {
-    pub(crate) writes: Gap,
-    pub(crate) reads: Gap,
+pub struct Availability {
+    pub writes: Gap,
+    pub reads: Gap,
     /// The slowest write that was acked.
-    pub(crate) slowest_write: u64,
+    pub slowest_write: u64,
     /// For each fault under load: its description, and the times until the next write and read.
-    pub(crate) after_faults: Vec<(String, Option<u64>, Option<u64>)>,
+    pub after_faults: Vec<(String, Option<u64>, Option<u64>)>,
 }
 
 /// The longest span without a success.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Gap {
+pub struct Gap {
     /// Start of the gap, relative to the start of the history.
-    pub(crate) from: u64,
-    pub(crate) length: u64,
+    pub from: u64,
+    pub length: u64,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -30,7 +30,7 @@ enum Class {
 }
 
 /// Measures within `windows`, the spans in which the load was not paused.
-pub(crate) fn measure(operations: &[Operation], windows: &[(u64, u64)]) -> Availability {
+pub fn measure(operations: &[Operation], windows: &[(u64, u64)]) -> Availability {
     let acked: Vec<(&Operation, Class)> = operations
         .iter()
         .filter(|operation| operation.is_acked() && operation.client != AUDITOR)
@@ -109,7 +109,7 @@ fn after_faults(
 
 impl Availability {
     /// Reports gaps longer than `limit` microseconds.
-    pub(crate) fn check(&self, limit: u64) -> Vec<Finding> {
+    pub fn check(&self, limit: u64) -> Vec<Finding> {
         let mut findings = Vec::new();
         for (name, gap) in [("writes", self.writes), ("reads", self.reads)] {
             if gap.length > limit {
@@ -123,7 +123,7 @@ impl Availability {
 }
 
 /// Seconds with one decimal place.
-pub(crate) fn seconds(microseconds: u64) -> String {
+pub fn seconds(microseconds: u64) -> String {
     let tenths = microseconds / 100_000;
     format!("{}.{}", tenths / 10, tenths % 10)
 }

@@ -7,47 +7,47 @@ use crate::history::{AUDITOR, Action, Operation, Outcome, Value};
 
 /// A write, delete or create that may have taken effect.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Write<'a> {
-    pub(crate) number: u64,
-    pub(crate) start: u64,
+pub struct Write<'a> {
+    pub number: u64,
+    pub start: u64,
     /// `u64::MAX` while it may still take effect.
-    pub(crate) end: u64,
+    pub end: u64,
     /// Absent for a delete.
-    pub(crate) value: Option<&'a Value>,
-    pub(crate) acked: bool,
+    pub value: Option<&'a Value>,
+    pub acked: bool,
     /// Took effect only where there was no object.
-    pub(crate) creates: bool,
+    pub creates: bool,
 }
 
 /// A successful read.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Read<'a> {
-    pub(crate) number: u64,
-    pub(crate) start: u64,
-    pub(crate) end: u64,
-    pub(crate) value: Option<&'a Value>,
+pub struct Read<'a> {
+    pub number: u64,
+    pub start: u64,
+    pub end: u64,
+    pub value: Option<&'a Value>,
     /// Whether the auditor read it while the load was paused.
-    pub(crate) audit: bool,
+    pub audit: bool,
 }
 
 /// A create that was refused because there was an object.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Conflict {
-    pub(crate) number: u64,
-    pub(crate) start: u64,
-    pub(crate) end: u64,
+pub struct Conflict {
+    pub number: u64,
+    pub start: u64,
+    pub end: u64,
 }
 
 /// The operations on one key.
 #[derive(Debug, Default)]
-pub(crate) struct Register<'a> {
-    pub(crate) writes: Vec<Write<'a>>,
-    pub(crate) reads: Vec<Read<'a>>,
-    pub(crate) conflicts: Vec<Conflict>,
+pub struct Register<'a> {
+    pub writes: Vec<Write<'a>>,
+    pub reads: Vec<Read<'a>>,
+    pub conflicts: Vec<Conflict>,
 }
 
 /// The registers of a history, by key.
-pub(crate) fn by_key(operations: &[Operation]) -> BTreeMap<&str, Register<'_>> {
+pub fn by_key(operations: &[Operation]) -> BTreeMap<&str, Register<'_>> {
     let mut registers: BTreeMap<&str, Register<'_>> = BTreeMap::new();
     for operation in operations {
         let Some(key) = operation.action.key() else {
@@ -103,13 +103,13 @@ impl<'a> Register<'a> {
     }
 
     /// The write whose bytes these are.
-    pub(crate) fn writer_of(&self, value: &Value) -> Option<&Write<'a>> {
+    pub fn writer_of(&self, value: &Value) -> Option<&Write<'a>> {
         let mut writes = self.writes.iter();
         writes.find(|write| write.value.is_some_and(|own| own.digest == value.digest))
     }
 
     /// The value that a listing shows by length and ETag.
-    pub(crate) fn listed(&self, length: u64, etag: &str) -> Option<&'a Value> {
+    pub fn listed(&self, length: u64, etag: &str) -> Option<&'a Value> {
         let mut values = self.writes.iter().filter_map(|write| write.value);
         values.find(|value| value.length == length && value.etag == etag)
     }
@@ -122,7 +122,7 @@ impl<'a> Register<'a> {
 
     /// Checks a read against real-time order alone. The linearizability search is stricter, but
     /// this check gives a readable explanation.
-    pub(crate) fn judge(&self, read: &Read<'_>) -> Result<(), (Kind, String)> {
+    pub fn judge(&self, read: &Read<'_>) -> Result<(), (Kind, String)> {
         match read.value {
             Some(value) => self.judge_value(read, value),
             None => self.judge_absence(read),

@@ -1,6 +1,10 @@
-use super::*;
-use crate::client::{Condition, S3, Store};
+//! The S3 client against the faulty tier, which tests both.
+
+use std::time::Duration;
+
+use super::{Condition, S3, Store};
 use crate::cluster::Login;
+use crate::tier::{Fault, Tier};
 use crate::workload::body;
 
 async fn start() -> (Tier, S3, tempfile::TempDir) {

@@ -6,7 +6,7 @@ use super::Finding;
 use super::register::Register;
 
 /// Checks each read of each key independently.
-pub(crate) fn check(registers: &BTreeMap<&str, Register<'_>>) -> Vec<Finding> {
+pub fn check(registers: &BTreeMap<&str, Register<'_>>) -> Vec<Finding> {
     let mut findings = Vec::new();
     for (key, register) in registers {
         for read in &register.reads {

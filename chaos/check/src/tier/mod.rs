@@ -5,6 +5,7 @@
 
 mod bucket;
 mod fault;
+pub mod garbage;
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -15,6 +16,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use bytes::Bytes;
+use enfilade_net::Listener;
 use futures::stream::{self, BoxStream, StreamExt};
 use http::request::Parts;
 use http::{Request, Response, StatusCode};
@@ -30,7 +32,7 @@ use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 
 use bucket::Bucket;
-pub(crate) use fault::Fault;
+pub use fault::Fault;
 
 /// The delay of a slow request.
 const SLOW: Duration = Duration::from_millis(700);
@@ -39,8 +41,8 @@ type Body = StreamBody<BoxStream<'static, io::Result<Frame<Bytes>>>>;
 
 /// A running tier. Dropping it closes its port and its connections.
 #[derive(Debug)]
-pub(crate) struct Tier {
-    pub(crate) address: SocketAddr,
+pub struct Tier {
+    pub address: SocketAddr,
     state: Arc<Mutex<State>>,
     _server: JoinSet<()>,
 }
@@ -58,8 +60,13 @@ struct State {
 
 impl Tier {
     /// Starts an empty, healthy tier on a loopback port. It appends each request to `log`.
-    pub(crate) async fn start(seed: u64, log: &Path) -> anyhow::Result<Tier> {
+    pub async fn start(seed: u64, log: &Path) -> anyhow::Result<Tier> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
+        Tier::start_on(Listener::from(listener), seed, log)
+    }
+
+    /// Like [`Tier::start`], on any listener.
+    pub fn start_on(listener: Listener, seed: u64, log: &Path) -> anyhow::Result<Tier> {
         let address = listener.local_addr()?;
         let state = Arc::new(Mutex::new(State {
             bucket: Bucket::default(),
@@ -79,33 +86,33 @@ impl Tier {
     }
 
     /// Applies `fault` to a `share` (0 to 1) of the requests that it can affect.
-    pub(crate) fn inject(&self, fault: Fault, share: f64) {
+    pub fn inject(&self, fault: Fault, share: f64) {
         self.state.lock().fault = Some((fault, share));
     }
 
     /// Ends the fault. Stored corruption remains.
-    pub(crate) fn stop_faults(&self) {
+    pub fn stop_faults(&self) {
         self.state.lock().fault = None;
     }
 
     /// The number of requests that a fault has affected.
-    pub(crate) fn injected(&self, fault: Fault) -> usize {
+    pub fn injected(&self, fault: Fault) -> usize {
         let state = self.state.lock();
         state.injected.iter().filter(|seen| **seen == fault).count()
     }
 
     /// The names of all stored objects, in order.
-    pub(crate) fn names(&self) -> Vec<String> {
+    pub fn names(&self) -> Vec<String> {
         self.state.lock().bucket.names()
     }
 
     /// The number of uploads and deletions that have been applied.
-    pub(crate) fn changes(&self) -> u64 {
+    pub fn changes(&self) -> u64 {
         self.state.lock().bucket.changes
     }
 }
 
-async fn serve(listener: TcpListener, state: Arc<Mutex<State>>) {
+async fn serve(listener: Listener, state: Arc<Mutex<State>>) {
     let mut connections = JoinSet::new();
     loop {
         while connections.try_join_next().is_some() {}
@@ -114,7 +121,7 @@ async fn serve(listener: TcpListener, state: Arc<Mutex<State>>) {
             continue;
         };
         // Without this option the tier is slower, but still correct.
-        let _ = socket.set_nodelay(true);
+        let _ = enfilade_net::socket(&socket).map(|socket| socket.set_nodelay(true));
         let state = state.clone();
         let service = service_fn(move |request| handle(state.clone(), request));
         connections.spawn(http1::Builder::new().serve_connection(TokioIo::new(socket), service));
@@ -205,6 +212,3 @@ fn flip(bytes: &[u8], rng: &mut StdRng) -> Bytes {
     }
     bytes.into()
 }
-
-#[cfg(test)]
-mod tests;

@@ -3,7 +3,7 @@
 use crate::history::{Operation, Outcome};
 
 /// The longest time within `window` in which `client` completed no request, in microseconds.
-pub(crate) fn longest(operations: &[Operation], client: u32, window: (u64, u64)) -> u64 {
+pub fn longest(operations: &[Operation], client: u32, window: (u64, u64)) -> u64 {
     let (from, to) = window;
     let served = operations
         .iter()
@@ -17,11 +17,7 @@ pub(crate) fn longest(operations: &[Operation], client: u32, window: (u64, u64))
 }
 
 /// The number and the error of each request of `client` that failed within `window`.
-pub(crate) fn failures(
-    operations: &[Operation],
-    client: u32,
-    window: (u64, u64),
-) -> Vec<(u64, &str)> {
+pub fn failures(operations: &[Operation], client: u32, window: (u64, u64)) -> Vec<(u64, &str)> {
     let (from, to) = window;
     operations
         .iter()

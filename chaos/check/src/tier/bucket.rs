@@ -5,7 +5,6 @@ use std::fmt::Write as _;
 use std::ops::Range;
 use std::time::SystemTime;
 
-use aws_sdk_s3::primitives::{DateTime, DateTimeFormat};
 use bytes::Bytes;
 use http::header::{CONTENT_LENGTH, CONTENT_RANGE, ETAG, LAST_MODIFIED, RANGE};
 use http::request::Parts;
@@ -18,7 +17,7 @@ const PAGE: usize = 200;
 struct Object {
     bytes: Bytes,
     etag: String,
-    modified: DateTime,
+    modified: SystemTime,
 }
 
 /// The objects of a bucket, which responds to every bucket name.
@@ -55,7 +54,7 @@ impl Bucket {
         let object = Object {
             bytes,
             etag: format!("\"{}\"", self.changes),
-            modified: SystemTime::now().into(),
+            modified: SystemTime::now(),
         };
         let mut response = response(StatusCode::OK, Bytes::new());
         set(&mut response, ETAG, &object.etag);
@@ -78,8 +77,8 @@ impl Bucket {
                 response
             }
         };
-        let modified = DateTime::from_secs(object.modified.secs()).fmt(DateTimeFormat::HttpDate);
-        set(&mut response, LAST_MODIFIED, &modified.unwrap_or_default());
+        let modified = httpdate::fmt_http_date(object.modified);
+        set(&mut response, LAST_MODIFIED, &modified);
         set(&mut response, ETAG, &object.etag);
         response
     }
@@ -108,8 +107,7 @@ impl Bucket {
         let (mut xml, mut last) = ("<ListBucketResult>".to_owned(), "");
         for (key, object) in matching.by_ref().take(PAGE) {
             let (size, etag) = (object.bytes.len(), &object.etag);
-            let modified = object.modified.fmt(DateTimeFormat::DateTime);
-            let modified = modified.unwrap_or_default();
+            let modified = humantime::format_rfc3339_millis(object.modified);
             let _ = write!(
                 xml,
                 "<Contents><Key>{key}</Key><Size>{size}</Size><ETag>{etag}</ETag>\

@@ -9,7 +9,7 @@ use crate::history::Value;
 
 /// The body of one write, as it is sent.
 #[derive(Clone, Debug)]
-pub(crate) enum Body {
+pub enum Body {
     /// In one request.
     Whole(Bytes),
     /// By multipart.
@@ -17,7 +17,7 @@ pub(crate) enum Body {
 }
 
 /// The bytes from `offset` on of the write that operation `number` makes.
-pub(crate) fn bytes(seed: u64, number: u64, offset: u64, length: usize) -> Bytes {
+pub fn bytes(seed: u64, number: u64, offset: u64, length: usize) -> Bytes {
     let stream = mix(seed).wrapping_add(mix(number ^ 0x5bd1_e995));
     let mut out = BytesMut::with_capacity(length + 16);
     let mut word = offset / 8;
@@ -31,18 +31,18 @@ pub(crate) fn bytes(seed: u64, number: u64, offset: u64, length: usize) -> Bytes
 }
 
 /// One write in one request.
-pub(crate) fn whole(seed: u64, number: u64, length: usize) -> Body {
+pub fn whole(seed: u64, number: u64, length: usize) -> Body {
     Body::Whole(bytes(seed, number, 0, length))
 }
 
 /// One write in parts of these lengths.
-pub(crate) fn parts(seed: u64, number: u64, lengths: &[usize]) -> Body {
+pub fn parts(seed: u64, number: u64, lengths: &[usize]) -> Body {
     let mut all = bytes(seed, number, 0, lengths.iter().sum());
     Body::Parts(lengths.iter().map(|length| all.split_to(*length)).collect())
 }
 
 /// The value that a read of this body must return.
-pub(crate) fn value(body: &Body) -> Value {
+pub fn value(body: &Body) -> Value {
     let pieces = match body {
         Body::Whole(bytes) => std::slice::from_ref(bytes),
         Body::Parts(parts) => parts.as_slice(),
@@ -66,19 +66,19 @@ pub(crate) fn value(body: &Body) -> Value {
 
 /// The value of bytes that arrive piece by piece.
 #[derive(Debug, Default)]
-pub(crate) struct Reading {
+pub struct Reading {
     length: u64,
     digest: Sha256,
 }
 
 impl Reading {
-    pub(crate) fn take(&mut self, piece: &[u8]) {
+    pub fn take(&mut self, piece: &[u8]) {
         self.length += u64::try_from(piece.len()).unwrap_or(0);
         self.digest.update(piece);
     }
 
     /// The value of the bytes received, with the response's ETag.
-    pub(crate) fn value(self, etag: &str) -> Value {
+    pub fn value(self, etag: &str) -> Value {
         Value {
             length: self.length,
             digest: hex::encode(&self.digest.finalize()[..16]),

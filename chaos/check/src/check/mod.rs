@@ -1,22 +1,22 @@
 //! Consistency checks of a history. They share no code with the product.
 
-pub(crate) mod available;
-pub(crate) mod durable;
-pub(crate) mod linearizable;
-pub(crate) mod listing;
-pub(crate) mod register;
-pub(crate) mod stall;
+pub mod available;
+pub mod durable;
+mod linearizable;
+pub mod listing;
+pub mod register;
+pub mod stall;
 
 use std::fmt;
 
 use crate::history::{Action, Operation};
 
 /// Prefix of the fault that records a write acknowledged with a wrong ETag.
-pub(crate) const WRONG_ETAG: &str = "wrong etag:";
+pub const WRONG_ETAG: &str = "wrong etag:";
 
 /// The kinds of violation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Kind {
+pub enum Kind {
     /// An acknowledged write is gone, or an audit read the value that it replaced.
     LostAck,
     /// A read or listing under load returned a value that an acknowledged write had replaced.
@@ -67,13 +67,13 @@ impl fmt::Display for Kind {
 
 /// One violation, with the numbers of the operations that show it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Finding {
-    pub(crate) kind: Kind,
-    pub(crate) text: String,
+pub struct Finding {
+    pub kind: Kind,
+    pub text: String,
 }
 
 impl Finding {
-    pub(crate) fn new(kind: Kind, text: impl Into<String>) -> Finding {
+    pub fn new(kind: Kind, text: impl Into<String>) -> Finding {
         let text = text.into();
         Finding { kind, text }
     }
@@ -86,7 +86,7 @@ impl fmt::Display for Finding {
 }
 
 /// Runs all checks that need only the history.
-pub(crate) fn all(operations: &[Operation]) -> Vec<Finding> {
+pub fn all(operations: &[Operation]) -> Vec<Finding> {
     let registers = register::by_key(operations);
     let mut findings = etags(operations);
     findings.extend(durable::check(&registers));
@@ -108,4 +108,4 @@ fn etags(operations: &[Operation]) -> Vec<Finding> {
 }
 
 #[cfg(test)]
-pub(crate) mod tests;
+mod tests;

@@ -1,0 +1,212 @@
+//! Reads everything back while no client works.
+
+use std::time::SystemTime;
+
+use anyhow::{Result, ensure};
+use chaos_check::history::{AUDITOR, Action, Outcome};
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+use rand::seq::SliceRandom as _;
+
+use super::model::{EXPIRING, IMPORTED, PLAIN, REPLICA, VERSIONED, version_register};
+use super::workload::{Session, entries};
+use super::{ADMIN, Scenario, TIERS};
+use crate::client::{element, elements, request};
+use crate::plan::Item;
+use crate::world::{Host, trace};
+
+/// The reads that an audit sends at once.
+const READS: usize = 8;
+
+fn require(outcome: &Outcome, key: &str) -> Result<()> {
+    ensure!(
+        *outcome == Outcome::Acked,
+        "{key:?} cannot be read: {outcome:?}"
+    );
+    Ok(())
+}
+
+impl Scenario {
+    /// Lists and reads all objects of the first cluster, and compares its counters with them.
+    pub(super) async fn audit(&self, gateway: Host) -> Result<()> {
+        let check = async || {
+            let imported = self.plan.has(Item::Import).then_some(IMPORTED);
+            for bucket in self.buckets().into_iter().chain(imported) {
+                require(
+                    &self.list(Session::new(AUDITOR, gateway), bucket).await?,
+                    bucket,
+                )?;
+                self.list_versions(bucket).await?;
+                check_usage(bucket).await?;
+            }
+            self.check_expiries().await?;
+            for index in (0..TIERS.len()).filter(|_| self.plan.has(Item::TierMoves)) {
+                self.is_tidy(ADMIN, index).await?;
+            }
+            Ok(())
+        };
+        self.until("listings, counters and tiers agree", check)
+            .await?;
+        self.within(10, async || self.read_all(gateway).await).await
+    }
+
+    /// Reads every key and every version. A recovery from a tier brings back no lifecycle rules.
+    pub(super) async fn read_all(&self, gateway: Host) -> Result<()> {
+        let session = Session::new(AUDITOR, gateway);
+        let is_read = |key: &str| gateway != Host::SECOND || !key.starts_with(EXPIRING);
+        let (keys, versions) = {
+            let model = self.model.borrow();
+            (model.keys.clone(), model.versions.clone())
+        };
+        let keys = keys
+            .iter()
+            .filter(|it| is_read(&it.1))
+            .map(|(bucket, key)| format!("{bucket}/{key}"));
+        let keys = keys.map(|key| (request("GET", &key), key));
+        let versions = versions
+            .iter()
+            .filter(|it| is_read(&it.write.key))
+            .map(|it| {
+                let get = request("GET", format_args!("{}/{}", it.write.bucket, it.write.key));
+                (get.query("versionId", &it.id), it.register())
+            });
+        let read = async |(get, key): (_, String)| {
+            require(&self.read(session, get, key.clone()).await?, &key)
+        };
+        stream::iter(keys.chain(versions))
+            .map(Ok)
+            .try_for_each_concurrent(READS, read)
+            .await
+    }
+
+    /// Lists the key, the id and the size of each version, and records the listing. A version that
+    /// an unacknowledged write has created joins the model.
+    pub(super) async fn list_versions(&self, bucket: &str) -> Result<Vec<(String, String, u64)>> {
+        let begun = self.history.begin();
+        let listing = request("GET", bucket)
+            .query("versions", "")
+            .expect(Host::GATEWAY)
+            .await?;
+        let mut found = Vec::new();
+        for xml in elements(listing.text(), "Version") {
+            let [key, id, etag] = ["Key", "VersionId", "ETag"].map(|name| element(xml, name));
+            found.push((key.to_owned(), id.to_owned(), element(xml, "Size").parse()?));
+            let model = self.model.borrow();
+            let is_new =
+                id != "null" && model.versions.iter().all(|it| it.write.value.etag != etag);
+            let write = model.writes.get(etag).filter(|_| is_new).cloned();
+            drop(model);
+            if let Some(write) = write {
+                let why = "found in a listing".to_owned();
+                self.add_version(&write, id, AUDITOR, Outcome::Unknown { why });
+            }
+        }
+        if ![PLAIN, IMPORTED].contains(&bucket) {
+            let name = |xml: &str| {
+                version_register(bucket, element(xml, "Key"), element(xml, "VersionId"))
+            };
+            let mut listed = entries(listing.text(), "Version", name);
+            listed.sort_by(|one, other| one.key.cmp(&other.key));
+            let prefix = format!("{bucket}?");
+            self.history.finish(
+                begun,
+                AUDITOR,
+                Action::List { prefix, listed },
+                Outcome::Acked,
+            );
+        }
+        Ok(found)
+    }
+
+    async fn check_expiries(&self) -> Result<()> {
+        let expiries = self.model.borrow().expiries.clone();
+        for (_, key) in expiries.iter().filter(|(due, _)| *due < SystemTime::now()) {
+            let status = request("HEAD", key).send(Host::GATEWAY).await?.status;
+            ensure!(status == 404, "{key:?} has not expired");
+            trace::mark(Item::Lifecycle);
+        }
+        Ok(())
+    }
+
+    /// The destination of replication must have the current version of every replicated key.
+    pub(super) async fn check_replicas(&self) -> Result<()> {
+        let keys = self.model.borrow().keys.clone();
+        let keys = keys
+            .iter()
+            .filter(|(bucket, key)| *bucket == VERSIONED && key.starts_with("a/"));
+        for (_, key) in keys.filter(|_| self.plan.has(Item::Replication)) {
+            let (get, key) = (
+                request("GET", format_args!("{REPLICA}/{key}")),
+                format!("{VERSIONED}/{key}"),
+            );
+            require(
+                &self
+                    .read(Session::new(AUDITOR, Host::SECOND), get, key.clone())
+                    .await?,
+                &key,
+            )?;
+            trace::mark(Item::Replication);
+        }
+        Ok(())
+    }
+
+    /// Takes m drives away. `status` must notice, and everything must still be readable.
+    pub(super) async fn check_redundancy(&self) -> Result<()> {
+        let (mut drives, mut absent) = (self.drives(), self.agenda.borrow().victims.clone());
+        drives.shuffle(&mut *self.dice());
+        // Nothing may have read a drive's corruption yet, so that drive is among them.
+        absent.extend(drives);
+        absent.retain(|drive| !self.agenda.borrow().lost.contains(&drive.id));
+        absent.truncate(self.plan.profile.1.into());
+        for drive in &absent {
+            self.say(format_args!("drive {} is taken out", drive.id));
+            drive.set_absent(true);
+        }
+        self.within(20, async || self.read_all(Host(1)).await)
+            .await?;
+        let is_noticed = async || {
+            let status = ADMIN.get("status").await?;
+            ensure!(
+                status["healthy"] == false,
+                "status is healthy without a drive"
+            );
+            Ok(())
+        };
+        self.within(20, is_noticed).await?;
+        for drive in &absent {
+            drive.set_absent(false);
+        }
+        Ok(())
+    }
+}
+
+/// The counters of a bucket must equal its listing.
+async fn check_usage(bucket: &str) -> Result<()> {
+    let listing = request("GET", bucket)
+        .query("versions", "")
+        .expect(Host::GATEWAY)
+        .await?;
+    let versions = entries(listing.text(), "Version", |_| String::new());
+    let bytes = versions.iter().map(|version| version.length).sum();
+    let listed = [
+        versions.len() as u64,
+        bytes,
+        elements(listing.text(), "DeleteMarker").len() as u64,
+    ];
+    let usage = ADMIN.get(format_args!("buckets/{bucket}/usage")).await?;
+    let sum = |names: &[&str]| {
+        names
+            .iter()
+            .filter_map(|name| usage[*name].as_u64())
+            .sum::<u64>()
+    };
+    let counted = [
+        sum(&["objects", "older_versions"]),
+        sum(&["bytes", "older_bytes"]),
+        sum(&["delete_markers"]),
+    ];
+    ensure!(
+        counted == listed,
+        "{bucket} lists {listed:?} versions, bytes and markers, but counts {usage}"
+    );
+    Ok(())
+}

@@ -1,0 +1,155 @@
+//! Short scripts on a healthy cluster, for promises that random faults would excuse or rarely test.
+
+use anyhow::{Context as _, Result, ensure};
+use chaos_check::history::{AUDITOR, Outcome};
+use chaos_check::tier::Fault;
+use futures::future::{try_join, try_join_all};
+use serde_json::json;
+use tokio::time::sleep;
+
+use super::model::{PLAIN, REPLICA, VERSIONED};
+use super::settle::is_idle;
+use super::setup::create_bucket;
+use super::workload::Session;
+use super::{ADMIN, GATEWAYS, MINUTE, SECOND, Scenario};
+use crate::client::{Admin, request};
+use crate::plan::Item;
+use crate::world::Host;
+use crate::world::network::Stall;
+
+/// A bucket whose objects the model ignores.
+pub(super) const SCRATCH: &str = "scratch";
+
+impl Scenario {
+    pub(super) async fn drill(&self) -> Result<()> {
+        create_bucket(Host::GATEWAY, SCRATCH, false).await?;
+        if self.plan.has(Item::SlowClient) && !self.plan.has(Item::SmallDrives) {
+            self.read_slowly().await?;
+        }
+        if self.plan.has(Item::CancelJob) {
+            self.cancel_job().await?;
+        }
+        if self.plan.has(Item::Failover) {
+            self.fail_over().await?;
+        }
+        Ok(())
+    }
+
+    /// A download completes although its object is deleted meanwhile (PROTOCOLS 20).
+    async fn read_slowly(&self) -> Result<()> {
+        let (write, _) = self.prepare((PLAIN, ""), &[6 << 20], false);
+        let to = |method| request(method, format_args!("{SCRATCH}/large"));
+        to("PUT")
+            .body(write.bytes.clone())
+            .expect(Host::GATEWAY)
+            .await?;
+        let download = to("GET")
+            .paced(SECOND / 12)
+            .patient(2 * MINUTE)
+            .expect(Host::GATEWAY);
+        let delete = async {
+            sleep(SECOND).await;
+            to("DELETE").expect(Host(1)).await
+        };
+        let result = try_join(download, delete).await;
+        let (read, _) = result.context("a slow download of a deleted object failed")?;
+        ensure!(read.body == write.bytes, "a slow download has wrong bytes");
+        Ok(())
+    }
+
+    /// A job that has ended changes nothing, even if its holder's last command arrives late.
+    async fn cancel_job(&self) -> Result<()> {
+        let keys = (0..12).map(|number| format!("job/{number}"));
+        let put = |key| {
+            request("PUT", format_args!("{SCRATCH}/{key}"))
+                .body("data")
+                .expect(Host::GATEWAY)
+        };
+        try_join_all(keys.clone().map(put)).await?;
+        self.tiers[0].inject(Fault::Slow, 0.3);
+        let premigrate =
+            json!({"action": "premigrate", "bucket": SCRATCH, "prefix": "job/", "tier": "COLD"});
+        let job = ADMIN.post("tier-moves", premigrate).await?;
+        let path = format!("jobs/{}", job["id"].as_str().unwrap_or_default());
+        let find_holder = async || {
+            let job = ADMIN.get(&path).await?.to_string();
+            let holds = |host: &Host| job.contains(&format!("{}:", host.port(0).ip()));
+            GATEWAYS.into_iter().find(holds).context(job)
+        };
+        let Ok(holder) = self.within(5, find_holder).await else {
+            self.tiers[0].stop_faults();
+            return self.rest().await;
+        };
+        let admin = Admin(if holder == Host::GATEWAY {
+            Host(1)
+        } else {
+            Host::GATEWAY
+        });
+        let stalls: Vec<_> = self
+            .hosts()
+            .into_iter()
+            .map(|to| Stall::new(holder, to))
+            .collect();
+        self.tiers[0].stop_faults();
+        let copies = async |key: String| {
+            let found = admin
+                .post("objects/where", json!({"bucket": SCRATCH, "key": key}))
+                .await;
+            found.map(|found| found["copies"].to_string())
+        };
+        let cancel = async || {
+            admin
+                .post(format_args!("{path}/cancel"), json!({}))
+                .await
+                .ok();
+            let job = admin.get(&path).await?;
+            ensure!(job["state"] != "running", "{job}");
+            try_join_all(keys.clone().map(&copies)).await
+        };
+        let before = self
+            .within(60, cancel)
+            .await
+            .context("a job cannot be cancelled")?;
+        self.occur(Item::CancelJob, format_args!("{path}, held by {holder}"));
+        drop(stalls);
+        sleep(3 * SECOND).await;
+        let after = self
+            .within(30, async || try_join_all(keys.clone().map(&copies)).await)
+            .await?;
+        ensure!(
+            before == after,
+            "a cancelled job changed\n{before:?} to\n{after:?}"
+        );
+        self.rest().await
+    }
+
+    /// A write at the destination survives the source's backlog (PROTOCOLS H).
+    async fn fail_over(&self) -> Result<()> {
+        let stalls: Vec<_> = self
+            .hosts()
+            .into_iter()
+            .map(|from| Stall::new(from, Host::SECOND))
+            .collect();
+        let (older, body) = self.prepare((VERSIONED, "a/failover"), &[100], false);
+        let outcome = self
+            .write(Session::new(AUDITOR, Host::GATEWAY), &older, body, false)
+            .await?;
+        ensure!(
+            outcome == Outcome::Acked,
+            "a write failed with its destination down: {outcome:?}"
+        );
+        sleep(SECOND).await;
+        let to = |method| request(method, format_args!("{REPLICA}/a/failover"));
+        to("PUT").body("newer").expect(Host::SECOND).await?;
+        self.occur(Item::Failover, "a client writes to the second cluster");
+        drop(stalls);
+        self.until("the backlog is delivered", async || is_idle(ADMIN).await)
+            .await?;
+        let current = to("GET").expect(Host::SECOND).await?;
+        ensure!(
+            current.body == "newer",
+            "replication replaced a newer write"
+        );
+        Ok(())
+    }
+}

@@ -1,0 +1,261 @@
+//! The faults. They overlap freely, but at most m drives ever lose data, and one metadata replica.
+
+use std::time::Duration;
+
+use anyhow::Result;
+use chaos_check::tier::Fault;
+use enfilade_cluster::simulation as metadata;
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
+use rand::Rng;
+use tokio::time::{Instant, sleep, sleep_until};
+
+use super::{GRACE, MINUTE, SECOND, Scenario, TIERS};
+use crate::plan::Item;
+use crate::world::drive::SimDrive;
+use crate::world::network::Stall;
+use crate::world::{Host, machine, trace};
+
+const FAULTS: [Item; 14] = [
+    Item::PowerCut,
+    Item::Restart,
+    Item::LostReplies,
+    Item::LateReplies,
+    Item::OneWayPartition,
+    Item::CorruptDrive,
+    Item::HungDrive,
+    Item::FullDrive,
+    Item::LostDrive,
+    Item::LostMetadata,
+    Item::ClockJump,
+    Item::TierFails,
+    Item::TierThrottles,
+    Item::TierLies,
+];
+
+impl Scenario {
+    /// Begins faults until `end`, and returns when the last is over.
+    pub(super) async fn disturb(&self, end: Instant) -> Result<()> {
+        let (faults, mut running) = (self.plan.among(&FAULTS), FuturesUnordered::new());
+        let mut next = Instant::now() + self.between(SECOND..3 * SECOND);
+        loop {
+            tokio::select! {
+                biased;
+                Some(result) = running.next() => result?,
+                () = sleep_until(next), if next < end && !faults.is_empty() => {
+                    running.push(self.inject(self.pick(&faults)));
+                    next += self.between(SECOND / 2..5 * SECOND);
+                }
+                else => return Ok(()),
+            }
+        }
+    }
+
+    /// Lets idle time pass, perhaps with an enclosure down for long enough to be marked out.
+    pub(super) async fn pass(&self, idle: Duration) {
+        if !self.plan.has(Item::LongOutage) || self.chance(40) {
+            self.idle(idle).await;
+            return self.wait(6).await;
+        }
+        let host = self.enclosure();
+        self.occur(Item::LongOutage, host);
+        self.world.power_off(host).await;
+        self.wait(15).await;
+        self.idle(idle.max(GRACE)).await;
+        self.wait(self.pick(&[3, 10, 20])).await;
+        self.world.start(host).await;
+    }
+
+    fn enclosure(&self) -> Host {
+        self.pick(&self.enclosures.borrow())
+    }
+
+    pub(super) fn drives(&self) -> Vec<SimDrive> {
+        let hosts = self.enclosures.borrow();
+        hosts
+            .iter()
+            .flat_map(|host| self.world.process(*host).drives.clone())
+            .collect()
+    }
+
+    /// One of the m drives that may lose data.
+    fn victim(&self) -> SimDrive {
+        let victims = &mut self.agenda.borrow_mut().victims;
+        if victims.len() < self.plan.profile.1.into() {
+            victims.push(self.pick(&self.drives()));
+        }
+        self.pick(victims)
+    }
+
+    async fn inject(&self, fault: Item) -> Result<()> {
+        let (host, time) = (
+            self.pick(&self.hosts()),
+            self.between(SECOND / 5..8 * SECOND),
+        );
+        match fault {
+            Item::PowerCut => self.cut_power(host, time).await,
+            Item::Restart => {
+                let is_killed = self.chance(60);
+                self.occur(fault, format_args!("{host}, killed: {is_killed}"));
+                if !is_killed {
+                    self.world.stop(host).await;
+                }
+                self.world.start(host).await;
+            }
+            Item::LostReplies | Item::LateReplies | Item::OneWayPartition => {
+                self.stall(fault, host, time).await;
+            }
+            Item::LostMetadata => self.lose_metadata().await?,
+            Item::ClockJump if self.chance(30) => {
+                self.occur(fault, "all hosts are suspended");
+                self.world.jump(self.between(SECOND..MINUTE)).await;
+            }
+            Item::ClockJump => {
+                let seconds = self.dice().random_range(-300..300);
+                self.occur(fault, format_args!("{host} by {seconds} s for {time:?}"));
+                machine::skew(host, seconds);
+                sleep(time).await;
+                machine::skew(host, 0);
+            }
+            Item::TierFails | Item::TierThrottles | Item::TierLies => {
+                self.upset_tier(fault, time).await
+            }
+            _ => self.damage_drive(fault, time).await,
+        }
+        Ok(())
+    }
+
+    async fn cut_power(&self, host: Host, time: Duration) {
+        let hosts = if self.chance(15) {
+            self.hosts()
+        } else {
+            vec![host]
+        };
+        self.occur(Item::PowerCut, format_args!("{hosts:?} for {time:?}"));
+        futures::future::join_all(hosts.iter().map(|host| self.world.power_off(*host))).await;
+        sleep(time).await;
+        for host in hosts {
+            self.world.start(host).await;
+        }
+    }
+
+    /// Holds back what a host sends to all others or to some, or what they send to it.
+    async fn stall(&self, fault: Item, host: Host, time: Duration) {
+        let mut others = [self.hosts(), vec![Host::OPERATOR, Host::SECOND]].concat();
+        let to_all = self.chance(50);
+        others.retain(|other| *other != host && (to_all || self.chance(50)));
+        let is_deaf = fault == Item::OneWayPartition && self.chance(50);
+        self.occur(
+            fault,
+            format_args!("{host} and {others:?} for {time:?}, deaf: {is_deaf}"),
+        );
+        let stall = |other| {
+            if is_deaf {
+                Stall::new(other, host)
+            } else {
+                Stall::new(host, other)
+            }
+        };
+        let stalls: Vec<_> = others.into_iter().map(stall).collect();
+        sleep(if fault == Item::OneWayPartition {
+            2 * time
+        } else {
+            time
+        })
+        .await;
+        if fault == Item::LostReplies {
+            stalls.into_iter().for_each(Stall::lose);
+        }
+    }
+
+    async fn lose_metadata(&self) -> Result<()> {
+        if std::mem::replace(&mut self.agenda.borrow_mut().has_lost_metadata, true) {
+            return Ok(());
+        }
+        let host = self.enclosure();
+        self.occur(Item::LostMetadata, host);
+        let folder = self.world.process(host).meta_folder();
+        self.world.power_off(host).await;
+        if folder.exists() && !self.world.process(host).is_running() {
+            std::fs::remove_dir_all(folder)?;
+        }
+        self.world.start(host).await;
+        Ok(())
+    }
+
+    async fn damage_drive(&self, fault: Item, time: Duration) {
+        let drive = match fault {
+            Item::CorruptDrive | Item::LostDrive => self.victim(),
+            _ => self.pick(&self.drives()),
+        };
+        match fault {
+            Item::HungDrive if self.chance(40) => {
+                let host = self.enclosure();
+                self.occur(
+                    fault,
+                    format_args!("the metadata device of {host} for {time:?}"),
+                );
+                metadata::stall(&self.world.process(host).meta_folder(), time);
+            }
+            Item::HungDrive => {
+                self.occur(fault, format_args!("{} for {:?}", drive.id, 2 * time));
+                drive.hang(2 * time).await;
+            }
+            Item::FullDrive => {
+                self.occur(fault, format_args!("{} for {time:?}", drive.id));
+                drive.memory.set_capacity(0);
+                sleep(time).await;
+                drive.memory.set_capacity(drive.capacity);
+            }
+            Item::LostDrive => {
+                self.occur(fault, drive.id);
+                drive.set_absent(true);
+                self.agenda.borrow_mut().lost.insert(drive.id);
+            }
+            _ => self.corrupt(&drive),
+        }
+    }
+
+    /// Flips bits in some logs, or makes blocks of them unreadable.
+    fn corrupt(&self, drive: &SimDrive) {
+        // Damage in the last commit groups looks like a torn tail (PROTOCOLS 24).
+        for (name, log) in drive.logs().into_iter().filter(|it| it.1.len() > 64 << 10) {
+            let offset = self.dice().random_range(0..log.len() as u64 / 2);
+            let how = match self.dice().random_range(0..3) {
+                0 if drive.memory.rot(&name, offset) => "flipped",
+                1 if drive.memory.spoil(&name, offset) => "unreadable",
+                _ => continue,
+            };
+            self.occur(
+                Item::CorruptDrive,
+                format_args!("{} {name} {how} at {offset}", drive.id),
+            );
+        }
+    }
+
+    async fn upset_tier(&self, item: Item, time: Duration) {
+        let fault = self.pick(match item {
+            Item::TierFails => &[Fault::Down, Fault::LostResponse, Fault::BrokenDownload],
+            Item::TierThrottles => &[Fault::Throttling, Fault::Slow],
+            _ => &[
+                Fault::CorruptUpload,
+                Fault::LostUpload,
+                Fault::CorruptDownload,
+                Fault::FalseNotFound,
+            ],
+        });
+        let index = usize::from(self.chance(30));
+        let (tier, share) = (&self.tiers[index], self.pick(&[0.2, 0.5, 1.0]));
+        self.say(format_args!(
+            "{}: {} for {time:?}, share {share}",
+            TIERS[index],
+            fault.name()
+        ));
+        tier.inject(fault, share);
+        sleep(time).await;
+        tier.stop_faults();
+        if tier.injected(fault) > 0 {
+            trace::mark(item);
+        }
+    }
+}

@@ -1,0 +1,222 @@
+//! The course of a run: set-up, rounds of load and faults, and then the checks.
+
+mod audit;
+mod drills;
+mod faults;
+mod model;
+mod operator;
+mod recovery;
+mod settle;
+mod setup;
+mod workload;
+
+use std::cell::{Cell, RefCell, RefMut};
+use std::fmt::Display;
+use std::ops::Range;
+use std::rc::Rc;
+use std::time::Duration;
+
+use anyhow::Result;
+use chaos_check::history::History;
+use chaos_check::tier::Tier;
+use enfilade_core::env::Env;
+use enfilade_host::credentials::Token;
+use futures::future::{try_join_all, try_join3};
+use rand::rngs::StdRng;
+use rand::seq::IndexedRandom;
+use rand::{Rng, SeedableRng};
+use tokio::time::{Instant, sleep};
+
+use self::model::Model;
+use self::operator::Agenda;
+use crate::client::Admin;
+use crate::plan::{Item, Plan};
+use crate::world::{Host, World, machine, trace};
+
+const SECOND: Duration = Duration::from_secs(1);
+const MINUTE: Duration = Duration::from_secs(60);
+const HOUR: Duration = Duration::from_secs(3600);
+const DAY: Duration = Duration::from_secs(86_400);
+
+/// A jump that outlasts the grace period of garbage, and the wait before a rebuild.
+const GRACE: Duration = Duration::from_secs(11 * 60);
+
+/// The clients that work at once.
+const CLIENTS: u32 = 3;
+
+/// The hosts of the first cluster that serve S3.
+const GATEWAYS: [Host; 3] = [Host::GATEWAY, Host(1), Host(2)];
+
+/// The admin API of the first cluster.
+const ADMIN: Admin = Admin(Host::GATEWAY);
+
+/// The names of the tiers.
+const TIERS: [&str; 2] = ["COLD", "DEEP"];
+
+/// A wait polls for so many seconds, jumps over idle time, and so on, until it fails.
+const WAITS: [(u32, Duration); 8] = [
+    (6, GRACE),
+    (8, GRACE),
+    (12, Duration::from_secs(49 * 3600)),
+    (20, GRACE),
+    (70, Duration::from_secs(25 * 3600)),
+    (20, Duration::from_secs(8 * 86_400)),
+    (20, Duration::from_secs(31 * 86_400)),
+    (140, GRACE),
+];
+
+/// The state of a run, which all its tasks share.
+pub(crate) struct Scenario {
+    world: Rc<World>,
+    plan: Plan,
+    history: Rc<History>,
+    dice: RefCell<StdRng>,
+    token: Token,
+    /// The hosts of the first cluster's enclosures.
+    enclosures: RefCell<Vec<Host>>,
+    /// As [`TIERS`].
+    tiers: Vec<Tier>,
+    model: RefCell<Model>,
+    agenda: RefCell<Agenda>,
+    /// Whether clients and faults are at work.
+    is_disturbed: Cell<bool>,
+}
+
+impl Scenario {
+    /// Runs a plan. The history is checked afterwards.
+    pub(crate) async fn play(world: Rc<World>, plan: Plan, history: Rc<History>) -> Result<()> {
+        let scenario = Self {
+            world,
+            history,
+            dice: RefCell::new(StdRng::seed_from_u64(!plan.seed)),
+            token: Token::generate(&Env::real()),
+            enclosures: RefCell::new((1..=plan.enclosures).map(Host).collect()),
+            tiers: setup::start_tiers(&plan).await?,
+            model: RefCell::default(),
+            agenda: RefCell::new(Agenda::of(&plan)),
+            is_disturbed: Cell::new(false),
+            plan,
+        };
+        scenario.set_up().await?;
+        let rounds = match scenario.plan.is_long {
+            true => 6,
+            false if scenario.plan.has(Item::SmallDrives) => 2,
+            false => scenario.pick(&[1, 1, 2]),
+        };
+        for _ in 0..rounds {
+            scenario.round().await?;
+        }
+        scenario.conclude().await
+    }
+
+    /// Clients, the operator and faults work at once. Then time passes.
+    async fn round(&self) -> Result<()> {
+        self.say("a round begins");
+        self.is_disturbed.set(true);
+        let end = Instant::now() + self.between(10 * SECOND..20 * SECOND);
+        let clients = try_join_all((0..CLIENTS).map(|client| self.work(client, end)));
+        try_join3(clients, self.operate(end), self.disturb(end)).await?;
+        self.is_disturbed.set(false);
+        let idle = match self.plan.is_long {
+            true => 15 * DAY + self.between(HOUR..DAY),
+            false => self.pick(&[GRACE, GRACE, 2 * HOUR, 3 * DAY]),
+        };
+        self.pass(idle).await;
+        Ok(())
+    }
+
+    async fn conclude(&self) -> Result<()> {
+        self.say("the faults end");
+        self.settle().await?;
+        self.audit(Host::GATEWAY).await?;
+        self.check_replicas().await?;
+        self.drill().await?;
+        self.restore().await?;
+        self.check_redundancy().await?;
+        let owner = self.recover().await?;
+        self.empty(owner).await
+    }
+
+    /// Records an event in the trace and in the history.
+    fn say(&self, what: impl Display) {
+        trace::note(&what);
+        self.history.fault(&what.to_string());
+    }
+
+    /// Records an action or a fault as it occurs.
+    fn occur(&self, item: Item, what: impl Display) {
+        trace::mark(item);
+        self.say(format_args!("{item:?}: {what}"));
+    }
+
+    fn dice(&self) -> RefMut<'_, StdRng> {
+        self.dice.borrow_mut()
+    }
+
+    fn chance(&self, percent: u32) -> bool {
+        self.dice().random_ratio(percent, 100)
+    }
+
+    fn between(&self, range: Range<Duration>) -> Duration {
+        Duration::from_millis(self.dice().random_range(range).as_millis() as u64)
+    }
+
+    fn pick<T: Clone>(&self, all: &[T]) -> T {
+        all.choose(&mut *self.dice()).expect("a choice").clone()
+    }
+
+    /// The hosts of the first cluster.
+    fn hosts(&self) -> Vec<Host> {
+        [&self.enclosures.borrow()[..], &[Host::GATEWAY]].concat()
+    }
+
+    /// Jumps over at least [`GRACE`] of idle time.
+    ///
+    /// The requests that a long jump wakes miss their deadline of 10 minutes (PROTOCOLS 2). Two
+    /// short jumps at the end wake the periodic workers again.
+    async fn idle(&self, time: Duration) {
+        for jump in [time.saturating_sub(GRACE), GRACE / 2, GRACE / 2] {
+            if !jump.is_zero() {
+                self.world.jump(jump).await;
+                sleep(SECOND).await;
+            }
+        }
+    }
+
+    /// Waits until `check` passes, or fails with its last error.
+    async fn until<T>(&self, what: &str, check: impl AsyncFn() -> Result<T>) -> Result<T> {
+        trace::note(format_args!("waiting until {what}"));
+        for (seconds, jump) in WAITS {
+            match self.within(seconds, &check).await {
+                Ok(found) => return Ok(found),
+                Err(error) => trace::note(format_args!("not yet: {error:#}")),
+            }
+            self.idle(jump).await;
+        }
+        let last = self.within(60, &check).await;
+        last.map_err(|error| error.context(format!("it never happens that {what}")))
+    }
+
+    /// Polls until `check` passes, for some seconds of the processes' time.
+    async fn within<T>(&self, seconds: u32, check: impl AsyncFn() -> Result<T>) -> Result<T> {
+        let (end, mut pause) = (machine::elapsed() + seconds * SECOND, 1);
+        loop {
+            let result = check().await;
+            if result.is_ok() || machine::elapsed() >= end {
+                return result;
+            }
+            self.wait(pause).await;
+            pause = (pause + 1).min(5);
+        }
+    }
+
+    /// Lets seconds pass in which no client works.
+    async fn wait(&self, seconds: u32) {
+        for _ in 0..seconds {
+            match self.is_disturbed.get() {
+                true => sleep(SECOND).await,
+                false => self.world.hurry().await,
+            }
+        }
+    }
+}

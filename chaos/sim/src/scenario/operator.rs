@@ -1,0 +1,263 @@
+//! The operator, who works through the admin API while faults are in force. A request may fail;
+//! what the plan demands is repeated later.
+
+use std::collections::BTreeSet;
+
+use anyhow::{Context as _, Result, ensure};
+use chaos_check::history::{Action, Outcome};
+use enfilade_core::api::level::Level;
+use enfilade_core::testing::simulation::NEWEST_LEVEL;
+use enfilade_placement::DriveId;
+use rand::seq::SliceRandom as _;
+use serde_json::{Value, json};
+use tokio::time::{Instant, sleep};
+
+use super::model::{IMPORTED, SOURCE, Write};
+use super::setup::CLASS;
+use super::{ADMIN, GATEWAYS, SECOND, Scenario, TIERS};
+use crate::client::{Admin, request};
+use crate::plan::{Item, Plan};
+use crate::world::drive::SimDrive;
+use crate::world::network::Stall;
+use crate::world::{Host, trace};
+
+/// The actions that happen once, and those that the operator repeats.
+const ONCE: [Item; 4] = [Item::Grow, Item::Drain, Item::RaiseLevel, Item::Import];
+const REPEATED: [Item; 7] = [
+    Item::Split,
+    Item::MoveReplica,
+    Item::RotateKeys,
+    Item::Classes,
+    Item::TierMoves,
+    Item::TierMoves,
+    Item::TierMoves,
+];
+
+/// What has happened to the hardware, and what remains to be done.
+#[derive(Default)]
+pub(super) struct Agenda {
+    /// The actions of [`ONCE`] that have not succeeded yet.
+    pub(super) pending: Vec<Item>,
+    /// The path of the drive or the enclosure to drain.
+    pub(super) draining: Option<String>,
+    /// The objects at the source of the import.
+    source: Vec<Write>,
+    /// The drives that may lose data, and those of them that are gone for good.
+    pub(super) victims: Vec<SimDrive>,
+    pub(super) lost: BTreeSet<DriveId>,
+    pub(super) has_lost_metadata: bool,
+}
+
+impl Agenda {
+    pub(super) fn of(plan: &Plan) -> Self {
+        Self {
+            pending: plan.among(&ONCE),
+            ..Self::default()
+        }
+    }
+}
+
+/// The numbers in a JSON list.
+fn hosts_in(list: &Value) -> Vec<Host> {
+    let numbers = list
+        .as_array()
+        .into_iter()
+        .flatten()
+        .filter_map(Value::as_u64);
+    numbers.map(|number| Host(number as u8)).collect()
+}
+
+/// Requires that a job has ended without a failure.
+pub(super) async fn is_done(admin: Admin, job: &Value) -> Result<Value> {
+    let job = admin
+        .get(format_args!(
+            "jobs/{}",
+            job["id"].as_str().unwrap_or_default()
+        ))
+        .await?;
+    ensure!(job["state"] == "done" && job["failed"] == 0, "{job}");
+    Ok(job)
+}
+
+impl Scenario {
+    pub(super) async fn operate(&self, end: Instant) -> Result<()> {
+        loop {
+            sleep(self.between(SECOND..4 * SECOND)).await;
+            let actions = [
+                self.agenda.borrow().pending.clone(),
+                self.plan.among(&REPEATED),
+            ]
+            .concat();
+            if Instant::now() >= end || actions.is_empty() {
+                return Ok(());
+            }
+            let action = self.pick(&actions);
+            if let Err(error) = self.act(Admin(self.pick(&GATEWAYS)), action).await {
+                trace::note(format_args!("{action:?} failed: {error:#}"));
+            }
+        }
+    }
+
+    /// Performs an action, which is safe to repeat.
+    pub(super) async fn act(&self, admin: Admin, action: Item) -> Result<()> {
+        let bucket = self.pick(&self.buckets());
+        let what = match action {
+            Item::Grow => self.grow().await?,
+            Item::Drain => self.drain(admin).await?,
+            Item::RaiseLevel => self.raise_level(admin).await?,
+            Item::Import => self.import(admin).await?,
+            Item::Split => self.split(admin, bucket).await?,
+            Item::MoveReplica => self.move_replica(admin).await?,
+            Item::RotateKeys => {
+                admin.post("keyring/rotate", json!({})).await?["active"].to_string()
+            }
+            Item::Classes => {
+                let class =
+                    json!({"class": self.pick(&[CLASS, "STANDARD"]), "all": self.chance(50)});
+                admin
+                    .post(format_args!("buckets/{bucket}"), class.clone())
+                    .await?;
+                format!("{bucket} {class}")
+            }
+            _ => self.move_objects(admin, bucket).await?,
+        };
+        self.occur(action, what);
+        self.agenda
+            .borrow_mut()
+            .pending
+            .retain(|other| *other != action);
+        Ok(())
+    }
+
+    async fn grow(&self) -> Result<String> {
+        let host = Host(self.plan.enclosures + 1);
+        self.add_host(host).await?;
+        self.enclosures.borrow_mut().push(host);
+        Ok(host.to_string())
+    }
+
+    /// Drains the last of the first enclosures if the others suffice, or else one of its drives.
+    async fn drain(&self, admin: Admin) -> Result<String> {
+        let (last, (k, m)) = (self.plan.enclosures, self.plan.profile);
+        let drives = &self.world.process(Host(last)).drives;
+        let victims = self.agenda.borrow().victims.clone();
+        let drive = drives
+            .iter()
+            .find(|drive| victims.iter().any(|it| it.id == drive.id));
+        let path = match last > k + m && !self.plan.has(Item::LostDrive) {
+            true => format!("enclosures/{last}"),
+            false => format!("drives/{}", drive.unwrap_or(&drives[0]).id),
+        };
+        let path = self
+            .agenda
+            .borrow_mut()
+            .draining
+            .get_or_insert(path)
+            .clone();
+        let is_lost = |id: &DriveId| path == format!("drives/{id}");
+        if self.is_disturbed.get() || !self.agenda.borrow().lost.iter().any(is_lost) {
+            admin.post(format_args!("{path}/drain"), json!({})).await?;
+        }
+        Ok(path)
+    }
+
+    /// A rolling upgrade to a release that supports the newest level.
+    async fn raise_level(&self, admin: Admin) -> Result<String> {
+        if NEWEST_LEVEL.replace(Level::NEWEST) != Level::NEWEST {
+            for host in self.hosts() {
+                self.world.stop(host).await;
+                self.world.start(host).await;
+                sleep(2 * SECOND).await;
+            }
+        }
+        Ok(admin.post("upgrade/finish", json!({})).await?["level"].to_string())
+    }
+
+    async fn import(&self, admin: Admin) -> Result<String> {
+        loop {
+            let count = self.agenda.borrow().source.len();
+            let Some(length) = [100, 20_000, 90_000, 150_000].get(count) else {
+                break;
+            };
+            let (write, _) = self.prepare((IMPORTED, &format!("{count}")), &[*length], false);
+            let put = request("PUT", format_args!("{SOURCE}/{count}")).body(write.bytes.clone());
+            put.expect(Host::SECOND).await?;
+            self.agenda.borrow_mut().source.push(write);
+        }
+        let job = admin
+            .post(
+                format_args!("buckets/{IMPORTED}/import"),
+                json!({"from": "OLD"}),
+            )
+            .await?;
+        self.within(8, async || is_done(ADMIN, &job).await).await?;
+        // From now on, clients read the objects while they are copied.
+        for write in std::mem::take(&mut self.agenda.borrow_mut().source) {
+            self.expect_write(&write);
+            let (key, value) = (format!("{IMPORTED}/{}", write.key), write.value);
+            self.history
+                .finish(write.begun, 0, Action::Put { key, value }, Outcome::Acked);
+        }
+        Ok(job["id"].to_string())
+    }
+
+    async fn split(&self, admin: Admin, bucket: &str) -> Result<String> {
+        let groups = admin.list("groups").await?;
+        ensure!(groups.len() < 5, "there are enough partitions");
+        let at = format!("{bucket}/{}", self.pick(&["a/2", "a/kept", "b/", "b/2"]));
+        let mut result = Ok(Value::Null);
+        for group in groups.iter().filter(|group| group["id"] != 0) {
+            result = admin
+                .post(
+                    format_args!("groups/{}/split", group["id"]),
+                    json!({"at": at}),
+                )
+                .await;
+            if result.is_ok() {
+                break;
+            }
+        }
+        result.map(|_| at)
+    }
+
+    /// Moves a replica. Under one-way partitions, a voter may hear nothing of it from root.
+    async fn move_replica(&self, admin: Admin) -> Result<String> {
+        let groups = admin.list("groups").await?;
+        ensure!(!groups.is_empty(), "no group is known");
+        let group = self.pick(&groups);
+        let (mut voters, mut others) =
+            (hosts_in(&group["voters"]), self.enclosures.borrow().clone());
+        others.retain(|host| !voters.contains(host));
+        voters.shuffle(&mut *self.dice());
+        let leader = |group: &Value| group["leader"].as_u64().map(|number| Host(number as u8));
+        let from = leader(&group)
+            .filter(|_| self.chance(50))
+            .or(voters.first().copied());
+        let (from, to) = from
+            .zip(others.first())
+            .context("no enclosure can take the replica")?;
+        let unaware = leader(&groups[0]).zip(voters.last());
+        let unaware = unaware.filter(|_| self.plan.has(Item::OneWayPartition));
+        let _stall = unaware.map(|(root, voter)| Stall::new(root, *voter));
+        let request = json!({"from": from.0, "to": to.0});
+        admin
+            .post(format_args!("groups/{}/move", group["id"]), request.clone())
+            .await?;
+        sleep(3 * SECOND).await;
+        Ok(format!("group {} {request}", group["id"]))
+    }
+
+    async fn move_objects(&self, admin: Admin, bucket: &str) -> Result<String> {
+        let action = self.pick(&["migrate", "migrate", "premigrate", "recall"]);
+        let request = json!({
+            "action": action,
+            "bucket": bucket,
+            "prefix": self.pick(&["", "a/", "b/"]),
+            "tier": self.pick(&TIERS),
+            "drop_remote": action == "recall" && self.chance(50),
+            "where": self.chance(25).then_some("size > 10000"),
+        });
+        admin.post("tier-moves", request.clone()).await?;
+        Ok(request.to_string())
+    }
+}

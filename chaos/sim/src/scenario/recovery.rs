@@ -1,0 +1,204 @@
+//! The operator's procedures after a disaster, as the manual gives them.
+
+use std::path::Path;
+
+use anyhow::{Context as _, Result, ensure};
+use async_trait::async_trait;
+use enfilade_cluster::backup;
+use enfilade_cluster::simulation::Monitor;
+use enfilade_core::api::encoding::{decode, encode};
+use enfilade_core::api::error::MetadataError;
+use enfilade_core::api::restore::{ExportPart, ExportQuery};
+use enfilade_core::env::Env;
+use futures::future::join_all;
+use serde_json::{Value, json};
+use tokio::time::sleep;
+
+use super::drills::SCRATCH;
+use super::model::{IMPORTED, PLAIN};
+use super::operator::is_done;
+use super::settle::is_idle;
+use super::setup::{CLASS, create_bucket};
+use super::{ADMIN, GRACE, SECOND, Scenario, TIERS};
+use crate::client::{Admin, elements, request};
+use crate::plan::Item;
+use crate::world::Host;
+
+/// The folder of the manual backup.
+const BACKUP: &str = "backup";
+
+#[async_trait]
+impl backup::Source for Admin {
+    async fn part(&self, query: ExportQuery) -> Result<ExportPart, MetadataError> {
+        let part = self.send("POST", "export", encode(&query)).await;
+        let part = part.and_then(|part| Ok(decode(&part)?));
+        part.map_err(|error| MetadataError::Unavailable(format!("{error:#}")))
+    }
+}
+
+impl Scenario {
+    /// Starts a job, and waits until it has ended without a failure.
+    async fn run_job(&self, admin: Admin, path: &str, body: Value) -> Result<()> {
+        let what = format!("{path} {body} succeeds");
+        let job = self
+            .until(&what, async || admin.post(path, body.clone()).await)
+            .await?;
+        self.until(&what, async || is_done(admin, &job).await)
+            .await
+            .map(drop)
+    }
+
+    /// Backs up, moves data until its old places are freed, and restores. Clients change nothing in
+    /// between, so the model holds throughout (PROTOCOLS 9).
+    pub(super) async fn restore(&self) -> Result<()> {
+        if !self.plan.has(Item::BackUp) {
+            return Ok(());
+        }
+        let manifest = backup::write(&ADMIN, Path::new(BACKUP), &Env::real()).await?;
+        self.occur(
+            Item::BackUp,
+            format_args!("{} groups", manifest.files.len()),
+        );
+        if !self.plan.has(Item::Restore) {
+            return Ok(());
+        }
+        self.move_everything().await?;
+        let newer = request("PUT", format_args!("{SCRATCH}/newer")).body(vec![1; 40_000]);
+        self.within(30, async || newer.clone().expect(Host::GATEWAY).await)
+            .await?;
+        for _ in 0..2 {
+            self.idle(GRACE).await;
+            self.wait(8).await;
+        }
+        let (hosts, first) = (self.hosts(), Host(1));
+        join_all(hosts.iter().map(|host| self.world.power_off(*host))).await;
+        self.occur(Item::Restore, first);
+        let config = &self.world.process(first).config;
+        enfilade::simulation::restore(Path::new(BACKUP), config).await?;
+        self.world.monitor.replace(Monitor::default());
+        self.world.start(first).await;
+        self.within(30, async || Admin(first).get("restore").await)
+            .await?;
+        for host in hosts.into_iter().filter(|host| *host != first) {
+            self.world.start(host).await;
+        }
+        let finish = async || ADMIN.post("restore/finish", json!({})).await;
+        self.until("the restore can be finished", finish).await?;
+        if self.plan.has(Item::TierMoves) {
+            self.take_over(ADMIN, &TIERS).await?;
+            self.repair_tiers(ADMIN, &TIERS).await?;
+        }
+        self.rest().await?;
+        self.audit(Host::GATEWAY).await
+    }
+
+    async fn move_everything(&self) -> Result<()> {
+        self.run_job(ADMIN, "inline-moves", json!({"bucket": PLAIN, "days": 0}))
+            .await?;
+        for bucket in self.buckets() {
+            if self.plan.has(Item::Classes) {
+                let path = format!("buckets/{bucket}");
+                let is_converted = ADMIN.get(&path).await?["class"] == CLASS;
+                let class = if is_converted { "STANDARD" } else { CLASS };
+                let convert = async || {
+                    ADMIN
+                        .post(&path, json!({"class": class, "all": true}))
+                        .await
+                };
+                self.until("a bucket can be converted", convert).await?;
+            }
+            if self.plan.has(Item::TierMoves) {
+                let (action, tier) = (self.pick(&["migrate", "recall"]), self.pick(&TIERS));
+                let drop_remote = action == "recall";
+                let request = json!({"action": action, "bucket": bucket, "tier": tier, "drop_remote": drop_remote});
+                self.run_job(ADMIN, "tier-moves", request).await?;
+            }
+        }
+        self.until("the moves end", async || is_idle(ADMIN).await)
+            .await
+    }
+
+    async fn take_over(&self, admin: Admin, tiers: &[&str]) -> Result<()> {
+        for tier in tiers {
+            self.run_job(admin, &format!("tiers/{tier}/recover"), json!({}))
+                .await?;
+        }
+        for tier in tiers {
+            let claim = async || {
+                admin
+                    .post(format_args!("tiers/{tier}/claim"), json!({}))
+                    .await
+            };
+            self.until("a tier can be claimed", claim).await?;
+        }
+        Ok(())
+    }
+
+    /// Recovers the objects into the second cluster from a tier, first as a rehearsal. Returns a
+    /// gateway of the cluster that owns the tier afterwards.
+    pub(super) async fn recover(&self) -> Result<Host> {
+        if !self.plan.has(Item::Recover) {
+            return Ok(Host::GATEWAY);
+        }
+        let (standby, tier) = (Admin(Host::SECOND), TIERS[0]);
+        let imported = self.plan.has(Item::Import).then_some(IMPORTED);
+        let buckets: Vec<_> = self.buckets().into_iter().chain(imported).collect();
+        for bucket in &buckets {
+            let copy = json!({"action": "premigrate", "bucket": bucket, "tier": tier});
+            self.run_job(ADMIN, "tier-moves", copy).await?;
+        }
+        self.rest().await?;
+        standby
+            .post(
+                "keyring/adopt",
+                ADMIN.post("keyring/export", json!({})).await?,
+            )
+            .await?;
+        self.add_tier(standby, 0).await?;
+        self.run_job(standby, &format!("tiers/{tier}/recover"), json!({}))
+            .await?;
+        self.occur(Item::Recover, tier);
+        // A bucket without any object leaves nothing to recover.
+        let recovered = standby.list("buckets").await?;
+        for bucket in buckets
+            .into_iter()
+            .filter(|it| !recovered.contains(&json!(it)))
+        {
+            create_bucket(Host::SECOND, bucket, bucket != PLAIN).await?;
+        }
+        self.read_all(Host::SECOND)
+            .await
+            .context("after a recovery")?;
+        if !self.plan.has(Item::Claim) {
+            return Ok(Host::GATEWAY);
+        }
+        let names = self.tiers[0].names();
+        let listing = request("GET", PLAIN)
+            .query("prefix", "a/")
+            .expect(Host::SECOND)
+            .await?;
+        for key in elements(listing.text(), "Key") {
+            request("DELETE", format_args!("{PLAIN}/{key}"))
+                .expect(Host::SECOND)
+                .await?;
+        }
+        join_all(
+            self.hosts()
+                .into_iter()
+                .map(|host| self.world.power_off(host)),
+        )
+        .await;
+        sleep(3 * SECOND).await;
+        let kept = self.tiers[0].names();
+        ensure!(
+            names.iter().all(|name| kept.contains(name)),
+            "a rehearsal changed the tier"
+        );
+        self.take_over(standby, &[tier]).await?;
+        self.occur(Item::Claim, tier);
+        self.until("the new owner is idle", async || is_idle(standby).await)
+            .await?;
+        self.read_all(Host::SECOND).await.context("after a claim")?;
+        Ok(Host::SECOND)
+    }
+}

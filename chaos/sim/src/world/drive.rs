@@ -1,0 +1,244 @@
+//! A drive of the simulation: the engine's in-memory drive, which here also takes time to sync,
+//! hangs and disappears. Backups and the move journal go to a real folder.
+
+use std::io::IoSlice;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::time::Duration;
+
+use enfilade_core::api::restore::FIRST_LIFE;
+use enfilade_core::env;
+use enfilade_core::testing::simulation::may_block;
+use enfilade_placement::{ClusterId, DriveId, Generation};
+use enfilade_storage_node::drive::memory::MemoryDrive;
+use enfilade_storage_node::drive::superblock::{self, Superblock};
+use enfilade_storage_node::drive::{
+    Drive, DriveError, DriveFile, FileSystemId, Open, QueuedRead, ReadGuard, ReadMode, Result,
+    Space,
+};
+use rand::Rng;
+
+/// The longest time that a sync takes.
+const SYNC_MAX: Duration = Duration::from_millis(8);
+
+/// A drive. Clones are the same drive.
+#[derive(Clone)]
+pub(crate) struct SimDrive {
+    pub(crate) id: DriveId,
+    pub(crate) memory: MemoryDrive,
+    pub(crate) capacity: u64,
+    backups: PathBuf,
+    state: Arc<State>,
+}
+
+#[derive(Default)]
+struct State {
+    /// The number of faults that make it hang.
+    hangs: AtomicU32,
+    is_absent: AtomicBool,
+}
+
+impl SimDrive {
+    /// Formats a new drive, which is the only one on its file system.
+    pub(super) fn new(
+        cluster: ClusterId,
+        number: u16,
+        capacity: u64,
+        folder: PathBuf,
+    ) -> anyhow::Result<Self> {
+        let memory = MemoryDrive::new(FileSystemId(number.into()));
+        memory.set_capacity(capacity);
+        memory.set_alone(rand::random());
+        let id = DriveId::new(u128::from(number) << 112);
+        let superblock = Superblock {
+            revision: 1,
+            cluster,
+            incarnation: FIRST_LIFE,
+            drive: id,
+            file_system: 0,
+            generation: Generation::default(),
+            pending: None,
+        };
+        superblock::store(&memory, &superblock)?;
+        std::fs::create_dir_all(&folder)?;
+        let (backups, state) = (folder.join("meta-backups"), Arc::default());
+        Ok(Self {
+            id,
+            memory,
+            capacity,
+            backups,
+            state,
+        })
+    }
+
+    /// The drive as a process finds it that starts now.
+    pub(crate) fn plugged(&self) -> Self {
+        Self {
+            memory: self.memory.replug(),
+            ..self.clone()
+        }
+    }
+
+    /// Lets reads, writes and syncs block for a time.
+    pub(crate) async fn hang(&self, time: Duration) {
+        self.state.hangs.fetch_add(1, Ordering::Relaxed);
+        tokio::time::sleep(time).await;
+        self.state.hangs.fetch_sub(1, Ordering::Relaxed);
+    }
+
+    /// Takes the drive out of its slot, or puts it back.
+    pub(crate) fn set_absent(&self, is_absent: bool) {
+        self.state.is_absent.store(is_absent, Ordering::Relaxed);
+    }
+
+    /// The names and the contents of its shard logs.
+    pub(crate) fn logs(&self) -> Vec<(String, Vec<u8>)> {
+        let names = self.memory.replug().list("shards").unwrap_or_default();
+        let names = names.into_iter().map(|name| format!("shards/{name}"));
+        let log = |name: String| self.memory.content(&name).map(|content| (name, content));
+        names.filter_map(log).collect()
+    }
+}
+
+impl State {
+    fn check(&self) -> Result<()> {
+        match self.is_absent.load(Ordering::Relaxed) {
+            true => Err(DriveError::Io("no such device".to_owned())),
+            false => Ok(()),
+        }
+    }
+
+    fn responds(&self) -> bool {
+        self.hangs.load(Ordering::Relaxed) == 0 && self.check().is_ok()
+    }
+
+    /// Blocks while the drive hangs. The scoped threads of a log's recovery are real, and do not.
+    fn access(&self) -> Result<()> {
+        while env::is_simulated() && self.hangs.load(Ordering::Relaxed) > 0 {
+            env::block_on(tokio::time::sleep(Duration::from_millis(100)));
+        }
+        self.check()
+    }
+
+    fn sync(&self) -> Result<()> {
+        if may_block() {
+            env::block_on(tokio::time::sleep(
+                rand::rng().random_range(Duration::ZERO..SYNC_MAX),
+            ));
+        }
+        self.access()
+    }
+}
+
+impl Drive for SimDrive {
+    fn file_system(&self) -> FileSystemId {
+        self.memory.file_system()
+    }
+
+    fn open(&self, name: &str, how: Open) -> Result<Arc<dyn DriveFile>> {
+        self.state.check()?;
+        Ok(Arc::new(File(
+            self.memory.open(name, how)?,
+            Arc::clone(&self.state),
+        )))
+    }
+
+    fn list(&self, folder: &str) -> Result<Vec<String>> {
+        self.state.check().and_then(|()| self.memory.list(folder))
+    }
+
+    fn create_folder(&self, folder: &str) -> Result<()> {
+        self.state
+            .check()
+            .and_then(|()| self.memory.create_folder(folder))
+    }
+
+    fn rename(&self, from: &str, to: &str) -> Result<()> {
+        self.state
+            .check()
+            .and_then(|()| self.memory.rename(from, to))
+    }
+
+    fn remove(&self, name: &str) -> Result<()> {
+        self.state.check().and_then(|()| self.memory.remove(name))
+    }
+
+    fn sync_folder(&self, folder: &str) -> Result<()> {
+        self.state
+            .sync()
+            .and_then(|()| self.memory.sync_folder(folder))
+    }
+
+    fn sync_file_system(&self) -> Result<bool> {
+        self.state
+            .sync()
+            .and_then(|()| self.memory.sync_file_system())
+    }
+
+    fn space(&self) -> Result<Space> {
+        self.state.check().and_then(|()| self.memory.space())
+    }
+
+    fn absence(&self) -> Option<String> {
+        self.state.check().err().map(|error| error.to_string())
+    }
+
+    fn backup_folder(&self) -> Option<PathBuf> {
+        Some(self.backups.clone())
+    }
+
+    fn index_folder(&self) -> Option<PathBuf> {
+        None
+    }
+}
+
+struct File(Arc<dyn DriveFile>, Arc<State>);
+
+impl DriveFile for File {
+    fn read_at(&self, offset: u64, buffer: &mut [u8]) -> Result<usize> {
+        self.1
+            .access()
+            .and_then(|()| self.0.read_at(offset, buffer))
+    }
+
+    fn read_held(&self, offset: u64, len: usize) -> Option<Vec<u8>> {
+        self.1.responds().then(|| self.0.read_held(offset, len))?
+    }
+
+    fn read_queued(
+        &self,
+        offset: u64,
+        len: usize,
+        mode: ReadMode,
+        guard: &ReadGuard,
+    ) -> Option<QueuedRead> {
+        self.1
+            .responds()
+            .then(|| self.0.read_queued(offset, len, mode, guard))?
+    }
+
+    fn write_at(&self, offset: u64, slices: &[IoSlice<'_>]) -> Result<()> {
+        self.1
+            .access()
+            .and_then(|()| self.0.write_at(offset, slices))
+    }
+
+    fn size(&self) -> Result<u64> {
+        self.1.check().and_then(|()| self.0.size())
+    }
+
+    fn start_write_back(&self, _: u64, _: u64) {}
+
+    fn sync(&self) -> Result<()> {
+        self.1.sync().and_then(|()| self.0.sync())
+    }
+
+    fn set_len(&self, len: u64) -> Result<()> {
+        self.1.check().and_then(|()| self.0.set_len(len))
+    }
+
+    fn punch(&self, offset: u64, len: u64) -> Result<u64> {
+        self.1.check().and_then(|()| self.0.punch(offset, len))
+    }
+}

@@ -1,0 +1,108 @@
+//! A process of a cluster, with its configuration and its drives.
+
+use std::cell::{Cell, RefCell};
+use std::path::PathBuf;
+
+use anyhow::Result;
+use enfilade_host::credentials::{RootCredentials, Token};
+use enfilade_host::settings::NodeConfig;
+use enfilade_storage_node::agent::DriveSpec;
+use serde_json::json;
+use tokio_util::sync::CancellationToken;
+
+use super::drive::SimDrive;
+use super::network::Stall;
+use super::{ADMIN_PORT, Host, META_PORT, S3_PORT, SHARD_PORT, trace};
+use crate::client::{PASSWORD, USER};
+
+/// The hardware and the roles of a process.
+pub(crate) struct Hardware {
+    /// The number of drives; without any, the process is only a gateway.
+    pub(crate) drives: u16,
+    /// The bytes of each drive.
+    pub(crate) capacity: u64,
+    pub(crate) has_gateway: bool,
+}
+
+pub(crate) struct Process {
+    pub(crate) host: Host,
+    pub(crate) config: NodeConfig,
+    pub(crate) drives: Vec<SimDrive>,
+    /// Its SIGTERM while it runs.
+    pub(super) stop: RefCell<Option<CancellationToken>>,
+    /// Whether it starts again after it has exited, as under systemd.
+    pub(super) is_enabled: Cell<bool>,
+    /// Keeps the other hosts from noticing that it has no power.
+    pub(super) silence: RefCell<Vec<Stall>>,
+}
+
+impl Process {
+    /// Writes the files of a new process. Its enclosure has the number of its host.
+    pub(super) fn new(
+        host: Host,
+        token: &Token,
+        founders: &[Host],
+        hardware: &Hardware,
+    ) -> Result<Self> {
+        let folder = PathBuf::from(format!("host-{}", host.0));
+        std::fs::create_dir_all(&folder)?;
+        let credentials = folder.join("credentials");
+        RootCredentials::new(USER.to_owned(), PASSWORD.to_owned())?.write(&credentials)?;
+        let founder = |it: &Host| json!({"enclosure": it.0, "address": it.port(META_PORT)});
+        let mut config = json!({
+            "folder": folder,
+            "metadata": founders.iter().map(founder).collect::<Vec<_>>(),
+            "token": token.text(),
+            "credentials_file": credentials,
+            "admin": {"listen": host.port(ADMIN_PORT)},
+            "limits": {"memory": "1 GiB"},
+        });
+        let mut roles = Vec::new();
+        if hardware.drives > 0 {
+            roles.extend(["meta", "node"]);
+            config["enclosure"] = json!(host.0);
+            config["meta"] = json!({"listen": host.port(META_PORT), "folder": folder.join("meta")});
+            config["node"] = json!({"listen": host.port(SHARD_PORT)});
+        }
+        if hardware.has_gateway {
+            roles.push("gateway");
+            config["gateway"] = json!({"listen": host.port(S3_PORT)});
+        }
+        config["roles"] = json!(roles);
+        let drive = |slot| {
+            let (number, folder) = (
+                u16::from(host.0) << 8 | slot,
+                folder.join(format!("{slot}")),
+            );
+            SimDrive::new(token.cluster, number, hardware.capacity, folder)
+        };
+        Ok(Self {
+            host,
+            config: serde_json::from_value(config)?,
+            drives: (0..hardware.drives).map(drive).collect::<Result<_>>()?,
+            stop: RefCell::default(),
+            is_enabled: Cell::new(false),
+            silence: RefCell::default(),
+        })
+    }
+
+    pub(crate) fn meta_folder(&self) -> PathBuf {
+        self.config.folder.join("meta")
+    }
+
+    pub(crate) fn is_running(&self) -> bool {
+        self.stop.borrow().is_some()
+    }
+
+    /// Runs the process until it exits.
+    pub(super) async fn run(&self, stop: CancellationToken) {
+        let spec =
+            |(slot, drive): (u32, &SimDrive)| DriveSpec::memory(drive.id, slot, &drive.plugged());
+        let specs = (0..).zip(&self.drives).map(spec).collect();
+        let exit = Box::pin(enfilade::simulation::node(self.config.clone(), specs, stop)).await;
+        match exit {
+            Ok(()) => trace::note("the process exits"),
+            Err(error) => trace::note(format_args!("the process exits: {error:#}")),
+        }
+    }
+}

@@ -1,0 +1,52 @@
+//! Bugs that the simulation can switch on, to show that it notices them (`make sim-bugs`).
+//!
+//! A production build has no switch, so the compiler removes the faulty branches.
+
+/// An injected bug.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Bug {
+    /// A replica acknowledges log entries before they are synced.
+    AppendBeforeSync,
+    /// A replica does not store its vote.
+    VolatileVote,
+    /// A restarted replica votes while a lease that it granted may still be in use.
+    LeaseNotWaitedOut,
+    /// A leader serves reads long after its lease.
+    LeaseTrustedTooLong,
+    /// A leader acts on a change of replicas that a later one has superseded.
+    StaleReplicaChange,
+    /// A replica that has lost its log votes before it has caught up.
+    VoteWhileCatchingUp,
+    /// Garbage is collected without a grace period, while reads need it.
+    EarlyGarbage,
+    /// A member is flipped before its new shard is complete and verified.
+    FlipBeforeVerification,
+    /// A job writes after its task has ended or passed to another holder.
+    IgnoredJobFence,
+    /// Plans use the sizes that shards once reached, instead of their live sizes.
+    RecordedSizes,
+    /// Moves are not journalled, so a restore refers to freed data.
+    NoMoveJournal,
+    /// The deletions that a cluster queued during a rehearsal run after it claims the tier.
+    RehearsalDeletes,
+    /// Replication puts an older write on top of a newer one from another site.
+    OlderReplicaWins,
+}
+
+#[cfg(any(test, feature = "test-util"))]
+thread_local! {
+    /// The bug that is switched on for the simulation on this thread.
+    pub static INJECTED: std::cell::Cell<Option<Bug>> = const { std::cell::Cell::new(None) };
+}
+
+impl Bug {
+    /// Whether the bug is switched on.
+    #[inline]
+    pub fn is_on(self) -> bool {
+        #[cfg(any(test, feature = "test-util"))]
+        if INJECTED.get() == Some(self) {
+            return true;
+        }
+        false
+    }
+}

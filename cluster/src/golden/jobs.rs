@@ -1,0 +1,21 @@
+//! The commands with which jobs survive crashes and late writes, which level 3 added.
+
+use enfilade_placement::BucketId;
+
+use super::Lines;
+use crate::api::extension::Amendment;
+use crate::api::level::Level;
+use crate::api::residency::RemoteId;
+use crate::api::root::RootCommand;
+
+#[test]
+fn the_commands_of_jobs_keep_their_encoding() {
+    let mut lines = Lines::default();
+    let (class, keep) = (RemoteId(300), vec![RemoteId(2)]);
+    lines.add("change-tier", &Amendment::ChangeTier { class, keep });
+    let (bucket, revision) = (BucketId::new(300), 7);
+    let renew = RootCommand::RenewBucket { bucket, revision };
+    lines.add("renew-bucket", &renew);
+    assert_eq!(renew.since(), Level::THIRD);
+    lines.compare("level3-jobs.txt");
+}
