@@ -106,8 +106,10 @@ async fn reconcile_once(context: &Context, later: &mut RecheckTimes, left: &mut 
     let mut due = Vec::new();
     for engine in context.engines().into_values() {
         for shard in engine.shards() {
-            let sealed = !view.volumes.contains_key(&shard.key.volume);
-            if sealed && !later.contains_key(&(engine.id(), shard.key)) {
+            // The view lists the volumes that are not sealed.
+            let unsealed = view.volumes.get(&shard.key.volume);
+            let is_due = unsealed.is_none_or(|volume| is_left(&engine, &shard, volume));
+            if is_due && !later.contains_key(&(engine.id(), shard.key)) {
                 due.push((engine.id(), shard));
             }
         }
@@ -152,7 +154,12 @@ async fn reconcile_once(context: &Context, later: &mut RecheckTimes, left: &mut 
 /// was built for a cancelled move.
 fn is_left(engine: &Engine, shard: &ShardStats, volume: &Volume) -> bool {
     let member = volume.members.get(usize::from(shard.key.member));
-    volume.state == VolumeState::Sealed && member != Some(&Some(engine.id()))
+    match volume.state {
+        VolumeState::Retired => false,
+        VolumeState::Sealed => member != Some(&Some(engine.id())),
+        // The volume was reopened after the move.
+        _ => matches!(member, Some(Some(drive)) if *drive != engine.id()),
+    }
 }
 
 /// Fences or drops a shard as its volume's state requires. Returns whether the shard is settled.

@@ -154,6 +154,8 @@ impl Scenario {
         let (mut drives, mut absent) = (self.drives(), self.agenda.borrow().victims.clone());
         drives.shuffle(&mut *self.dice());
         // Nothing may have read a drive's corruption yet, so that drive is among them.
+        absent.retain(|victim| drives.iter().any(|drive| drive.id == victim.id));
+        drives.retain(|drive| absent.iter().all(|victim| drive.id != victim.id));
         absent.extend(drives);
         absent.retain(|drive| !self.agenda.borrow().lost.contains(&drive.id));
         absent.truncate(self.plan.profile.1.into());

@@ -54,7 +54,7 @@ const ADMIN: Admin = Admin(Host::GATEWAY);
 const TIERS: [&str; 2] = ["COLD", "DEEP"];
 
 /// A wait polls for so many seconds, jumps over idle time, and so on, until it fails.
-const WAITS: [(u32, Duration); 8] = [
+const WAITS: [(u32, Duration); 9] = [
     (6, GRACE),
     (8, GRACE),
     (12, Duration::from_secs(49 * 3600)),
@@ -62,6 +62,7 @@ const WAITS: [(u32, Duration); 8] = [
     (70, Duration::from_secs(25 * 3600)),
     (20, Duration::from_secs(8 * 86_400)),
     (20, Duration::from_secs(31 * 86_400)),
+    (70, Duration::from_secs(49 * 3600)),
     (140, GRACE),
 ];
 
@@ -127,6 +128,9 @@ impl Scenario {
 
     async fn conclude(&self) -> Result<()> {
         self.say("the faults end");
+        if self.chance(80) {
+            self.world.calm().await;
+        }
         self.settle().await?;
         self.audit(Host::GATEWAY).await?;
         self.check_replicas().await?;

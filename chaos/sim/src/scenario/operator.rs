@@ -67,19 +67,46 @@ fn hosts_in(list: &Value) -> Vec<Host> {
     numbers.map(|number| Host(number as u8)).collect()
 }
 
-/// Requires that a job has ended without a failure.
-pub(super) async fn is_done(admin: Admin, job: &Value) -> Result<Value> {
+/// Requires that a job has ended, and returns its report.
+async fn has_ended(admin: Admin, job: &Value) -> Result<Value> {
     let job = admin
         .get(format_args!(
             "jobs/{}",
             job["id"].as_str().unwrap_or_default()
         ))
         .await?;
-    ensure!(job["state"] == "done" && job["failed"] == 0, "{job}");
+    ensure!(job["state"] != "running", "{job}");
     Ok(job)
 }
 
+pub(super) fn has_succeeded(job: &Value) -> Result<()> {
+    ensure!(
+        job["state"] == "done" && job["failed"] == 0,
+        "a job failed: {job}"
+    );
+    Ok(())
+}
+
 impl Scenario {
+    /// Returns the report of a job at its end. It first gets time without jumps, which interrupt it.
+    pub(super) async fn await_job(&self, admin: Admin, job: &Value) -> Result<Value> {
+        for _ in 0..30 {
+            match has_ended(admin, job).await {
+                Ok(report) => return Ok(report),
+                Err(_) => sleep(SECOND * 2 / 3).await,
+            }
+        }
+        self.until("a job ends", async || has_ended(admin, job).await)
+            .await
+    }
+
+    /// Starts a job, and requires that it ends without a failure.
+    pub(super) async fn run_job(&self, admin: Admin, path: &str, body: Value) -> Result<()> {
+        let start = async || admin.post(path, body.clone()).await;
+        let job = self.until(&format!("{path} {body} starts"), start).await?;
+        has_succeeded(&self.await_job(admin, &job).await?)
+    }
+
     pub(super) async fn operate(&self, end: Instant) -> Result<()> {
         loop {
             sleep(self.between(SECOND..4 * SECOND)).await;
@@ -190,7 +217,11 @@ impl Scenario {
                 json!({"from": "OLD"}),
             )
             .await?;
-        self.within(8, async || is_done(ADMIN, &job).await).await?;
+        has_succeeded(
+            &self
+                .within(8, async || has_ended(ADMIN, &job).await)
+                .await?,
+        )?;
         // From now on, clients read the objects while they are copied.
         for write in std::mem::take(&mut self.agenda.borrow_mut().source) {
             self.expect_write(&write);

@@ -11,12 +11,11 @@ use enfilade_core::api::error::MetadataError;
 use enfilade_core::api::restore::{ExportPart, ExportQuery};
 use enfilade_core::env::Env;
 use futures::future::join_all;
-use serde_json::{Value, json};
+use serde_json::json;
 use tokio::time::sleep;
 
 use super::drills::SCRATCH;
 use super::model::{IMPORTED, PLAIN};
-use super::operator::is_done;
 use super::settle::is_idle;
 use super::setup::{CLASS, create_bucket};
 use super::{ADMIN, GRACE, SECOND, Scenario, TIERS};
@@ -37,17 +36,6 @@ impl backup::Source for Admin {
 }
 
 impl Scenario {
-    /// Starts a job, and waits until it has ended without a failure.
-    async fn run_job(&self, admin: Admin, path: &str, body: Value) -> Result<()> {
-        let what = format!("{path} {body} succeeds");
-        let job = self
-            .until(&what, async || admin.post(path, body.clone()).await)
-            .await?;
-        self.until(&what, async || is_done(admin, &job).await)
-            .await
-            .map(drop)
-    }
-
     /// Backs up, moves data until its old places are freed, and restores. Clients change nothing in
     /// between, so the model holds throughout (PROTOCOLS 9).
     pub(super) async fn restore(&self) -> Result<()> {

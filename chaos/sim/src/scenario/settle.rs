@@ -5,13 +5,13 @@ use anyhow::{Result, ensure};
 use chaos_check::history::{AUDITOR, Outcome};
 use chaos_check::tier::garbage;
 use enfilade_cluster::simulation as metadata;
-use serde_json::json;
+use serde_json::{Value, json};
 
-use super::model::{LOCKED, Lock, RETENTION};
-use super::operator::is_done;
+use super::model::{EXPIRING, LOCKED, Lock, RETENTION};
+use super::operator::has_succeeded;
 use super::setup::SMALL_DRIVE_BYTES;
 use super::workload::Session;
-use super::{ADMIN, GRACE, HOUR, Scenario, TIERS};
+use super::{ADMIN, DAY, GRACE, HOUR, Scenario, TIERS};
 use crate::client::{Admin, element, elements, request};
 use crate::plan::Item;
 use crate::world::Host;
@@ -185,11 +185,16 @@ impl Scenario {
                     .await
             };
             let jobs = self.until("a tier can be audited", audit).await?;
-            for job in [&jobs["copies"], &jobs["unreferenced"]] {
-                self.until("an audit finds every copy intact", async || {
-                    is_done(admin, job).await
-                })
-                .await?;
+            has_succeeded(&self.await_job(admin, &jobs["copies"]).await?)?;
+            let sweep = self.await_job(admin, &jobs["unreferenced"]).await?;
+            // What expired between a restore and the claim has kept its copy (PROTOCOLS 9).
+            let mut notes = sweep["notes"].as_array().into_iter().flatten();
+            let has_expired = |note: &Value| note.to_string().contains(EXPIRING);
+            if sweep["failed"] != 0 && self.plan.has(Item::Restore) && notes.all(has_expired) {
+                self.run_job(admin, &format!("tiers/{tier}/recover"), json!({}))
+                    .await?;
+            } else {
+                has_succeeded(&sweep)?;
             }
         }
         Ok(())
@@ -225,6 +230,13 @@ impl Scenario {
             Ok(())
         };
         self.until("everything can be deleted", delete).await?;
+        // What a restore left unreferenced waits for the monthly reference check.
+        if self.plan.has(Item::Restore) {
+            for time in [8 * DAY, 31 * DAY] {
+                self.idle(time).await;
+                self.wait(5).await;
+            }
+        }
         // Orphans wait for up to two days.
         for time in [49 * HOUR, GRACE] {
             self.idle(time).await;

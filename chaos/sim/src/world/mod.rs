@@ -32,6 +32,8 @@ pub(crate) const ADMIN_PORT: u16 = 9001;
 /// A step of the simulation. Messages are delivered between two.
 const STEP: Duration = Duration::from_millis(10);
 
+const LATENCY_MIN: Duration = Duration::from_millis(1);
+
 /// The interval at which the invariants of Raft are checked.
 const OBSERVATION: Duration = Duration::from_millis(100);
 
@@ -79,6 +81,7 @@ enum Order {
     Add(Host),
     PowerOff(Host),
     Jump(Duration),
+    Calm,
 }
 
 /// The machines, as the scenario controls them.
@@ -104,7 +107,7 @@ impl World {
             .rng_seed(seed)
             .simulation_duration(Duration::from_secs(3 * 3600))
             .tick_duration(STEP)
-            .min_message_latency(Duration::from_millis(1))
+            .min_message_latency(LATENCY_MIN)
             .max_message_latency(Duration::from_millis(30))
             .ephemeral_ports(10_000..=u16::MAX)
             .tcp_capacity(network::SEGMENTS);
@@ -147,6 +150,7 @@ impl World {
                 }
                 self.end(host, || sim.crash(host.ip()));
             }
+            Order::Calm => sim.set_max_message_latency(LATENCY_MIN),
             Order::Jump(time) => {
                 machine::advance(time);
                 self.jumped.send_modify(|jumped| *jumped += time);
@@ -261,6 +265,11 @@ impl World {
     pub(crate) async fn power_off(&self, host: Host) {
         self.process(host).is_enabled.set(false);
         self.order(Order::PowerOff(host)).await;
+    }
+
+    /// Delivers all further messages within a step, so that work ends in fewer steps.
+    pub(crate) async fn calm(&self) {
+        self.order(Order::Calm).await;
     }
 
     /// Lets a second pass at a fraction of the cost, by a jump that is too short for any timeout.

@@ -70,6 +70,9 @@ impl Leadership {
     }
 }
 
+/// A loop that wakes later than this was paused with its process or its machine.
+const OVERSLEEP_MAX: Duration = Duration::from_secs(2);
+
 #[derive(Default)]
 pub(super) struct ControlLoop {
     leads: BTreeMap<PartitionId, Leadership>,
@@ -77,6 +80,8 @@ pub(super) struct ControlLoop {
     moves: MoveScheduler,
     volumes_at: Duration,
     met: SilenceTracker,
+    /// When this process last resumed from a pause, during which it could hear no heartbeat.
+    resumed: Option<Duration>,
     /// Enclosures that the mass-failure brake keeps from being marked out.
     braked: BTreeSet<EnclosureId>,
     buckets: BucketChanges,
@@ -115,7 +120,15 @@ pub(super) async fn run(service: MetadataService, state: Arc<Mutex<ControlLoop>>
     let mut control = state.lock().await;
     control.reset();
     let period = service.0.settings.keeper.period;
-    while service.pause(period).await {
+    loop {
+        let slept = service.0.env.clock.now();
+        if !service.pause(period).await {
+            return;
+        }
+        let now = service.0.env.clock.now();
+        if now.saturating_sub(slept) > period + OVERSLEEP_MAX {
+            control.resumed = Some(now);
+        }
         service.gauge();
         service.0.exports.sweep(service.0.env.clock.now());
         if let Err(error) = service.0.groups.open_born().await {
@@ -471,6 +484,10 @@ impl ControlLoop {
             return Vec::new();
         };
         let now = service.0.env.clock.now();
+        let patience = service.0.settings.liveness.suspect;
+        if self.resumed.is_some_and(|at| now < at + patience) {
+            return Vec::new();
+        }
         let beats = service.0.beats.all();
         let enclosures = view.topology.enclosures.keys().copied();
         let silence = self.met.silence(enclosures, &beats, lead.since, now);

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use enfilade_core::testing::{check, eventually, until};
 use enfilade_placement::{
-    BlobId, ChainId, DriveId, DriveState, EnclosureId, Generation, PoolId, Profile, RequestId,
-    Volume, VolumeState,
+    BlobId, ChainId, DriveId, DriveState, EnclosureId, EnclosureState, Generation, PoolId, Profile,
+    RequestId, Volume, VolumeState,
 };
 
 use super::harness::{Cluster, FIRST, bucket, delete};
@@ -301,5 +301,24 @@ async fn dead_blobs_do_not_wait_for_a_volume_that_is_retired() {
         client.volumes(&[id]).await.unwrap()[0].state,
         VolumeState::Retired
     );
+    cluster.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_suspended_leader_waits_for_heartbeats_before_it_judges() {
+    let cluster = Cluster::start(1).await;
+    let client = in_process::client(cluster.service(1));
+    enter(&client, 2).await;
+    let view = client.watch(0, Duration::ZERO).await.unwrap();
+    let is_up = |view: &RootView, number| {
+        view.topology.enclosures[&EnclosureId::new(number)].state == EnclosureState::Up
+    };
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    tokio::time::advance(Duration::from_secs(60)).await;
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    assert!(is_up(&client.watch(0, Duration::ZERO).await.unwrap(), 1));
+    beat(&client, &view, 1, DriveState::Healthy).await;
+    let judged = until_view(&client, |view| !is_up(view, 2)).await;
+    assert!(is_up(&judged, 1));
     cluster.stop().await;
 }

@@ -121,7 +121,7 @@ pub(in crate::agent) async fn drop_left(
     let member = volume.members.get(usize::from(key.member));
     let elsewhere = matches!(member, Some(Some(drive)) if *drive != engine.id());
     let there = matches!(member, Some(Some(drive)) if view.topology.is_present(*drive));
-    if volume.state != VolumeState::Sealed || !elsewhere || !there {
+    if volume.state == VolumeState::Retired || !elsewhere || !there {
         return;
     }
     match is_needed(context, engine, key, &volume).await {

@@ -639,3 +639,21 @@ async fn an_intent_that_only_a_stale_view_lists_is_tried_once_a_second() {
     assert!((1..=3).contains(&asked), "{asked}");
     rig.agent.shutdown().await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_source_of_a_move_is_dropped_although_its_volume_is_reopened() {
+    let (ward, _) = sealed().await;
+    let (source, key) = (ward.engine(1), ward.key(1));
+    begin(&ward, 1, Reason::Rebalance).await;
+    until_moved(&ward, 1).await;
+    let (volume, epoch) = (ward.volume.id, now(&ward).await.epoch);
+    root(&ward.metadata, RootCommand::ResumeVolume { volume, epoch }).await;
+    assert_eq!(now(&ward).await.state, VolumeState::Open);
+    assert!(source.shard_stats(key).is_some(), "its grace has ended");
+    until("it is dropped", || async {
+        source.shard_stats(key).is_none()
+    })
+    .await;
+    assert!(engine_of(&ward, SPARE).shard_stats(key).is_some());
+    ward.stop().await;
+}

@@ -211,12 +211,8 @@ impl FileState {
     ) {
         self.lose(random, former, made);
         self.now = self.durable.clone();
-        // A hole whose punch was lost holds its data again.
-        let is_zero = |block: &[u8]| block == [0; BLOCK as usize];
-        let block = |number: u64| {
-            self.now
-                .get(size(number * BLOCK)..size((number + 1) * BLOCK))
-        };
-        self.holes.retain(|hole| block(*hole).is_some_and(is_zero));
+        // Holes stay free even if their bytes return, because other files may have the space now.
+        let blocks = self.now.len() as u64 / BLOCK;
+        self.holes.retain(|block| *block < blocks);
     }
 }
