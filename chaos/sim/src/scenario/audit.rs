@@ -177,7 +177,7 @@ impl Scenario {
         for drive in &absent {
             drive.set_absent(false);
         }
-        Ok(())
+        self.rest().await
     }
 }
 

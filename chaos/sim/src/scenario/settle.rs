@@ -52,7 +52,10 @@ pub(super) async fn is_healthy(admin: Admin) -> Result<()> {
 impl Scenario {
     pub(super) async fn settle(&self) -> Result<()> {
         self.make_room().await?;
-        self.remove_lost_drives().await?;
+        self.until("lost drives are rebuilt and removed", async || {
+            self.remove_lost_drives().await
+        })
+        .await?;
         let pending = self.agenda.borrow().pending.clone();
         for action in pending {
             let what = format!("the operator can do {action:?}");
@@ -71,6 +74,7 @@ impl Scenario {
         let folder = |host: &Host| self.world.process(*host).meta_folder();
         let folders: Vec<_> = self.enclosures.borrow().iter().map(folder).collect();
         let rests = async || {
+            self.remove_lost_drives().await?;
             is_idle(ADMIN).await?;
             is_healthy(ADMIN).await?;
             metadata::disagreement(&folders).map_or(Ok(()), |why| Err(anyhow::Error::msg(why)))
@@ -130,20 +134,31 @@ impl Scenario {
         Ok(())
     }
 
+    /// Gives up the drives that are lost, or that an unreadable sector keeps closed (PROTOCOLS 22).
     async fn remove_lost_drives(&self) -> Result<()> {
-        let lost = self.agenda.borrow().lost.clone();
-        for id in lost {
-            let path = format!("drives/{id}");
-            let fail = async || {
+        let victims = self.agenda.borrow().victims.clone();
+        if victims.is_empty() {
+            return Ok(());
+        }
+        let mut failed = Vec::new();
+        for listed in ADMIN.list("drives").await? {
+            let Some(drive) = victims.iter().find(|it| listed["id"] == it.id.to_string()) else {
+                continue;
+            };
+            if listed["reason"].to_string().contains("a bad sector") {
+                drive.set_absent(true);
+                self.agenda.borrow_mut().lost.insert(drive.id);
+            }
+            if self.agenda.borrow().lost.contains(&drive.id) {
+                let path = format!("drives/{}", drive.id);
                 ADMIN
                     .post(format_args!("{path}/fail"), json!({"force": true}))
-                    .await
-            };
-            self.until("a lost drive can be marked as failed", fail)
-                .await?;
-            let remove = async || ADMIN.post(format_args!("{path}/remove"), json!({})).await;
-            self.until("a lost drive is rebuilt and removed", remove)
-                .await?;
+                    .await?;
+                failed.push(path);
+            }
+        }
+        for path in failed {
+            ADMIN.post(format_args!("{path}/remove"), json!({})).await?;
         }
         Ok(())
     }

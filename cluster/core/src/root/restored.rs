@@ -112,6 +112,7 @@ impl RootRestorer {
             Kind::Ledger,
             Kind::Replicas,
             Kind::Leftover,
+            Kind::Placed,
             Kind::Split,
             Kind::Found,
             Kind::Restored,

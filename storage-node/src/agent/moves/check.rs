@@ -12,6 +12,7 @@ use futures::stream::{self, StreamExt, TryStreamExt};
 use crate::agent::Context;
 use crate::agent::gc::orphans::outside;
 use crate::agent::repair::RepairError;
+use crate::agent::verify::faults;
 use crate::api::read::InventoryBlob;
 use crate::engine::{Engine, ShardKey};
 
@@ -76,6 +77,11 @@ pub(super) async fn look_through(
     // A blob that a read needs is still queued as garbage, so the check need not wait for it.
     dead.retain(|(blob, row)| !retention.is_needed(*blob, row, Duration::ZERO));
     context.moves_recorded(None).await?;
+    faults::forget(
+        context,
+        &dead.iter().map(|(blob, _)| (key.volume, *blob)).collect(),
+    )
+    .await?;
     // Delete concurrently, to share blocks and syncs.
     let drops = dead.into_iter().map(|(blob, _)| async move {
         engine.delete(key, blob, Vec::new()).await?;

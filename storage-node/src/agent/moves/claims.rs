@@ -11,6 +11,7 @@ use parking_lot::{Mutex, MutexGuard};
 use super::superseded::is_superseded;
 use crate::agent::Context;
 use crate::agent::repair::RepairError;
+use crate::agent::verify::faults;
 use crate::api::read::InventoryBlob;
 use crate::engine::{Engine, ShardKey};
 
@@ -164,8 +165,19 @@ async fn is_needed(
             let mut stripes = held.fragments().map(|(stripe, _)| stripe);
             stripes.any(|stripe| (first..=last).contains(&stripe) && !held.bad.contains(&stripe))
         };
-        if held.iter().any(|held| held.blob == blob && has(held)) {
-            return Ok(true);
+        let Some(held) = held.iter().find(|held| held.blob == blob && has(held)) else {
+            continue;
+        };
+        // No member may be left that knows the owner, and could tell that the blob is dead.
+        let owner = held
+            .owner
+            .as_ref()
+            .filter(|_| held.committed && !context.keeps_unnamed());
+        match owner {
+            Some(owner) if context.metadata.blob(&owner.at, blob).await?.is_none() => {
+                faults::forget(context, &BTreeSet::from([(volume.id, blob)])).await?;
+            }
+            _ => return Ok(true),
         }
     }
     if context.keeps_unnamed() {

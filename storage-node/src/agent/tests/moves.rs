@@ -466,23 +466,18 @@ async fn a_reference_check_keeps_only_the_dead_blobs_that_a_long_read_needs() {
 async fn a_dead_blob_whose_garbage_was_lost_is_dropped_within_the_period() {
     let (ward, written) = sealed().await;
     let engine = engine_of(&ward, 1);
-    let (key, dead) = (ward.key(0), BlobId::new(99));
-    let header = append_of(ward.at(0).await, dead, 0, &sample(0..1, 4096));
-    let append = Append {
-        epoch: now(&ward).await.epoch,
-        blob: dead,
-        first_stripe: 0,
-        fragments: header.header.fragments,
-        owner: Some(ward.owner(99)),
-        marks: vec![dead],
-        payload: header.fragments,
-    };
-    let admission = engine.admit(4096).unwrap();
-    engine.append(key, append, admission).await.unwrap();
+    let (key, dead) = (
+        ward.key(0),
+        append_dead(&ward, 0, now(&ward).await.epoch).await,
+    );
+    let row = ward.row(3, LedgerRange::stripes(dead, 0..=0));
+    ward.stations[&4].agent.context.stop.cancel();
+    root(&ward.metadata, RootCommand::ReportFaults(vec![row])).await;
     until("it is dropped", || async {
         engine.stripes(key, dead).await.unwrap().is_empty()
     })
     .await;
+    assert_eq!(ward.ledger().await, []);
     // What is referenced stays, and what may yet be committed does.
     let what = (0, written[3].0.id, 0, UNIT as usize);
     let volume = now(&ward).await;
@@ -535,26 +530,8 @@ async fn a_stripe_that_is_lost_everywhere_holds_up_no_drain() {
 #[tokio::test(start_paused = true)]
 async fn a_shard_that_was_left_behind_is_kept_while_it_holds_what_the_member_lacks() {
     let (ward, written) = sealed().await;
-    // The new member's node does not come to repair it.
-    ward.stations[&SPARE].agent.context.stop.cancel();
-    let intent = begin(&ward, 1, Reason::Drain).await;
-    let flip = Flip {
-        intent: intent.id,
-        volume: intent.volume,
-        epoch: ward.volume.epoch,
-        member: 1,
-        bytes: 1,
-        lacks: vec![LedgerRange::stripes(written[0].0.id, 4..=4)],
-        suspects: 0,
-    };
-    root(&ward.metadata, RootCommand::FlipMember(flip)).await;
-    root(&ward.metadata, RootCommand::EndMoves(vec![intent.id])).await;
-    let ended = ward.metadata.watch(0, Duration::ZERO).await.unwrap();
+    leave_behind(&ward, vec![LedgerRange::stripes(written[0].0.id, 4..=4)]).await;
     let (context, old) = (&ward.stations[&2].agent.context, engine_of(&ward, 2));
-    until("its node knows", || async {
-        context.view().revision >= ended.revision
-    })
-    .await;
     crate::agent::moves::drop_left(context, &old, ward.key(1), &now(&ward).await).await;
     assert!(old.shard_stats(ward.key(1)).is_some());
     ward.stop().await;
@@ -655,5 +632,79 @@ async fn the_source_of_a_move_is_dropped_although_its_volume_is_reopened() {
     })
     .await;
     assert!(engine_of(&ward, SPARE).shard_stats(key).is_some());
+    ward.stop().await;
+}
+
+/// Flips member 1 to the spare drive, whose node has stopped, and waits until its old node knows.
+async fn leave_behind(ward: &Ward, lacks: Vec<LedgerRange>) {
+    ward.stations[&SPARE].agent.context.stop.cancel();
+    let intent = begin(ward, 1, Reason::Drain).await;
+    let flip = Flip {
+        intent: intent.id,
+        volume: intent.volume,
+        epoch: ward.volume.epoch,
+        member: 1,
+        bytes: 1,
+        lacks,
+        suspects: 0,
+    };
+    root(&ward.metadata, RootCommand::FlipMember(flip)).await;
+    root(&ward.metadata, RootCommand::EndMoves(vec![intent.id])).await;
+    let ended = ward.metadata.watch(0, Duration::ZERO).await.unwrap();
+    until("its node knows", || async {
+        ward.stations[&2].agent.context.view().revision >= ended.revision
+    })
+    .await;
+}
+
+/// Adds a committed blob that its owner does not reference.
+async fn append_dead(ward: &Ward, member: u8, epoch: Epoch) -> BlobId {
+    let (engine, dead) = (ward.engine(member), BlobId::new(99));
+    let header = append_of(ward.at(member).await, dead, 0, &sample(0..1, 4096));
+    let append = Append {
+        epoch,
+        blob: dead,
+        first_stripe: 0,
+        fragments: header.header.fragments,
+        owner: Some(ward.owner(99)),
+        marks: vec![dead],
+        payload: header.fragments,
+    };
+    let admission = engine.admit(4096).unwrap();
+    let appended = engine.append(ward.key(member), append, admission);
+    appended.await.unwrap();
+    dead
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_shard_that_was_left_behind_closes_the_entry_of_a_dead_blob_that_only_it_holds() {
+    let (ward, _) = sealed().await;
+    let old = ward.engine(1);
+    let dead = append_dead(&ward, 1, ward.volume.epoch).await;
+    leave_behind(&ward, vec![LedgerRange::stripes(dead, 0..=0)]).await;
+    ward.until_clear().await;
+    until("it is dropped", || async {
+        old.shard_stats(ward.key(1)).is_none()
+    })
+    .await;
+    ward.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_returns_reports_no_fault_of_a_shard_that_has_moved() {
+    let (mut ward, written) = sealed().await;
+    let (old, key) = (ward.engine(1), ward.key(1));
+    leave_behind(&ward, Vec::new()).await;
+    ward.stations[&2].agent.context.stop.cancel();
+    ward.rot(1, written[0].0.id, 0);
+    old.scrub(key).await.unwrap();
+    assert!(!old.faults(1).unwrap().is_empty());
+    drop(old);
+    ward.restart(1).await;
+    until("it is dropped", || async {
+        ward.engine(1).shard_stats(key).is_none()
+    })
+    .await;
+    assert_eq!(ward.ledger().await, []);
     ward.stop().await;
 }

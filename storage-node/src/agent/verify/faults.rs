@@ -101,9 +101,7 @@ pub(crate) async fn forget(
         };
         let told = context.metadata.root(context.request(), command).await;
         context.ledger.changed();
-        if let Err(refusal) = told? {
-            tracing::warn!(%refusal, "failed to remove dead blobs from the ledger");
-        }
+        told?.map_err(|refusal| MetadataError::Unavailable(refusal.to_string()))?;
     }
     Ok(())
 }
@@ -192,7 +190,9 @@ pub(crate) async fn report(context: Arc<Context>) {
 
 /// Reports the faults that are not yet in the ledger. Returns whether all are now recorded.
 async fn report_once(context: &Context, known: &mut BTreeSet<LedgerRow>) -> bool {
-    let (rows, all) = rows(context);
+    let Some((rows, all)) = rows(context).await else {
+        return false;
+    };
     known.retain(|row| rows.contains(row));
     let new: Vec<LedgerRow> = rows.difference(known).cloned().collect();
     for rows in new.chunks(ROWS_PER_REPORT) {
@@ -213,16 +213,16 @@ async fn report_once(context: &Context, known: &mut BTreeSet<LedgerRow>) -> bool
 }
 
 /// The rows to report, and whether they cover every known fault. Faults in a shard that is being
-/// built are reported once it is a member.
-fn rows(context: &Context) -> (BTreeSet<LedgerRow>, bool) {
+/// built are reported once it is a member. `None` if the root group does not respond.
+async fn rows(context: &Context) -> Option<(BTreeSet<LedgerRow>, bool)> {
     let mut all = true;
-    let mut faults: BTreeMap<ShardKey, Vec<LedgerRange>> = BTreeMap::new();
+    let mut found: BTreeMap<(DriveId, ShardKey), Vec<LedgerRange>> = BTreeMap::new();
     let aside = context.ledger.aside().blobs.clone();
     for engine in context.engines().into_values() {
-        let Ok(found) = engine.faults(FRAGMENTS_PER_SHARD + 1) else {
+        let Ok(faults) = engine.faults(FRAGMENTS_PER_SHARD + 1) else {
             continue;
         };
-        for Fault { key, fragment } in found {
+        for Fault { key, fragment } in faults {
             // The member is on another drive, so its ledger rows do not describe this shard.
             if context.claims.is_others(engine.id(), key) {
                 all = false;
@@ -231,10 +231,25 @@ fn rows(context: &Context) -> (BTreeSet<LedgerRow>, bool) {
             if fragment.is_some_and(|(blob, _)| aside.contains(&(engine.id(), key, blob))) {
                 continue;
             }
-            faults.entry(key).or_default().push(match fragment {
-                Some((blob, stripe)) => LedgerRange::stripes(blob, stripe..=stripe),
-                None => LedgerRange::Whole,
-            });
+            found
+                .entry((engine.id(), key))
+                .or_default()
+                .push(match fragment {
+                    Some((blob, stripe)) => LedgerRange::stripes(blob, stripe..=stripe),
+                    None => LedgerRange::Whole,
+                });
+        }
+    }
+    // A node that was away does not know yet which of its shards were rebuilt elsewhere.
+    let volumes = context
+        .volumes(&found.keys().map(|(_, key)| key.volume).collect())
+        .await?;
+    let mut faults: BTreeMap<ShardKey, Vec<LedgerRange>> = BTreeMap::new();
+    for ((drive, key), ranges) in found {
+        let volume = volumes.get(&key.volume);
+        match volume.and_then(|volume| volume.members.get(usize::from(key.member))) {
+            Some(Some(member)) if *member != drive => all = false,
+            _ => faults.entry(key).or_default().extend(ranges),
         }
     }
     let mut rows = BTreeSet::new();
@@ -249,5 +264,5 @@ fn rows(context: &Context) -> (BTreeSet<LedgerRow>, bool) {
         };
         rows.extend(ranges.into_iter().map(row));
     }
-    (rows, all)
+    Some((rows, all))
 }

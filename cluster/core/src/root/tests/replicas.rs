@@ -123,6 +123,8 @@ fn what_an_operator_placed_is_known_until_it_leaves_or_is_named_again() {
     root.command(place(&[1, 2, 3], &[1, 2, 4], 4)).unwrap();
     root.command(end(FIRST, 3)).unwrap();
     assert_eq!(placed(&root), [4]);
+    // A restored cluster begins with one replica.
+    assert!(placed(&super::restore::restore(&root)).is_empty());
     root.command(begin(FIRST, &[1, 2, 4], &[1], None)).unwrap();
     assert_eq!(placed(&root), [4]);
     root.command(end(FIRST, 4)).unwrap();
