@@ -24,29 +24,55 @@ const BUG_SEEDS_MAX: usize = 200;
 const ALLOCATOR: &str = "glibc.malloc.tcache_count=4096:glibc.malloc.mmap_threshold=33554432:\
                          glibc.malloc.trim_threshold=1073741824:glibc.malloc.hugetlb=1";
 
-/// The injected bugs, each with the items that a seed needs to reach it.
-const BUGS: [(Bug, &[Item]); 13] = [
-    (Bug::AppendBeforeSync, &[Item::HungDrive]),
-    (Bug::VolatileVote, &[]),
-    (Bug::LeaseNotWaitedOut, &[Item::Restart]),
-    (Bug::LeaseTrustedTooLong, &[Item::OneWayPartition]),
+/// The injected bugs, each with the items that a seed needs to reach it, and words of the failure
+/// that shows it.
+const BUGS: [(Bug, &[Item], &str); 13] = [
+    (
+        Bug::AppendBeforeSync,
+        &[Item::HungDrive],
+        "devices have synced",
+    ),
+    (Bug::VolatileVote, &[], "has synced term"),
+    (Bug::LeaseNotWaitedOut, &[Item::Restart], "during a lease"),
+    (
+        Bug::LeaseTrustedTooLong,
+        &[Item::OneWayPartition],
+        "would serve reads",
+    ),
     (
         Bug::StaleReplicaChange,
         &[Item::MoveReplica, Item::OneWayPartition],
+        "went from",
     ),
-    (Bug::VoteWhileCatchingUp, &[Item::LostMetadata]),
-    (Bug::EarlyGarbage, &[Item::SlowClient]),
-    (Bug::FlipBeforeVerification, &[Item::LostDrive]),
-    (Bug::IgnoredJobFence, &[Item::CancelJob]),
-    (Bug::RecordedSizes, &[Item::SmallDrives, Item::Drain]),
-    (Bug::NoMoveJournal, &[Item::Restore, Item::Classes]),
-    (Bug::RehearsalDeletes, &[Item::Claim]),
-    (Bug::OlderReplicaWins, &[Item::Failover]),
+    (
+        Bug::VoteWhileCatchingUp,
+        &[Item::LostMetadata],
+        "entries that it had",
+    ),
+    (Bug::EarlyGarbage, &[Item::SlowClient], "slow download"),
+    (
+        Bug::FlipBeforeVerification,
+        &[Item::LostDrive],
+        "cannot be read",
+    ),
+    (Bug::IgnoredJobFence, &[Item::CancelJob], "cancelled job"),
+    (
+        Bug::RecordedSizes,
+        &[Item::SmallDrives, Item::Drain],
+        "/drain",
+    ),
+    (
+        Bug::NoMoveJournal,
+        &[Item::Restore, Item::Classes],
+        "unreadable",
+    ),
+    (Bug::RehearsalDeletes, &[Item::Claim], "after a claim"),
+    (Bug::OlderReplicaWins, &[Item::Failover], "newer write"),
 ];
 
 /// The bug with this name.
 pub(crate) fn bug(name: &str) -> Result<Bug> {
-    let all = BUGS.map(|(bug, _)| bug);
+    let all = BUGS.map(|(bug, ..)| bug);
     let found = all.into_iter().find(|bug| format!("{bug:?}") == name);
     found.with_context(|| format!("there is no bug {name}; choose one of {all:?}"))
 }
@@ -186,7 +212,7 @@ pub(crate) fn replay(seed: u64, bug_name: Option<&str>) -> Result<bool> {
 pub(crate) fn bugs(names: &[String]) -> Result<bool> {
     let chosen: Vec<Bug> = names.iter().map(|name| bug(name)).collect::<Result<_>>()?;
     let mut all_caught = true;
-    for (bug, needs) in BUGS
+    for (bug, needs, sign) in BUGS
         .iter()
         .filter(|it| chosen.is_empty() || chosen.contains(&it.0))
     {
@@ -194,7 +220,7 @@ pub(crate) fn bugs(names: &[String]) -> Result<bool> {
         let seeds = || (0..).filter(fits).take(BUG_SEEDS_MAX);
         let (name, mut failures) = (format!("{bug:?}"), BTreeMap::new());
         parallel(seeds(), Some(&name), |seed, report| {
-            let Some(failure) = report.failure else {
+            let Some(failure) = report.failure.filter(|it| it.contains(sign)) else {
                 return ControlFlow::Continue(());
             };
             failures.insert(seed, failure);

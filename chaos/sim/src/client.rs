@@ -162,10 +162,14 @@ impl Request {
             .await
     }
 
-    /// Like [`Self::send`], and requires a success.
+    /// Like [`Self::send`], and requires a success. As an SDK does, it tries again after a 503.
     pub(crate) async fn expect(self, gateway: Host) -> Result<Response> {
         let what = format!("{} {}?{}", self.method, self.path, self.parameters());
-        let response = self.send(gateway).await.context(what.clone())?;
+        let mut response = self.clone().send(gateway).await.context(what.clone())?;
+        if response.status == 503 {
+            sleep(Duration::from_millis(500)).await;
+            response = self.send(gateway).await.context(what.clone())?;
+        }
         let (status, text) = (response.status, response.text());
         ensure!(
             status.is_success(),

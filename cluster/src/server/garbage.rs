@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use enfilade_core::bugs::Bug;
+
 use crate::api::Result;
 use crate::api::error::MetadataError;
 use crate::api::garbage::{GarbageEntry, GarbageQuery};
@@ -11,7 +13,6 @@ use crate::api::reads::Retention;
 use crate::client::in_process;
 use crate::server::{MetadataService, read};
 use crate::{env, partition};
-use enfilade_core::bugs::Bug;
 
 /// How long after a request its response may be used. The short grace period allows for this, as
 /// it does for a node's heartbeat.
@@ -25,17 +26,15 @@ impl MetadataService {
         if !group.is_current() {
             Box::pin(group.linearize()).await?;
         }
-        let grace = self.garbage_grace();
+        let (grace, mut query) = (self.garbage_grace(), query.clone());
+        if Bug::EarlyGarbage.is_on() {
+            query.spare = Duration::ZERO;
+        }
         let retention = match query.spare > grace && self.levels().cluster() >= Level::THIRD {
             true => Box::pin(self.recent_retention()).await,
             false => None,
         };
         let grace_ms = u64::try_from(grace.as_millis()).unwrap_or(u64::MAX);
-        let (mut query, mut kept) = (query.clone(), (grace_ms, retention));
-        if Bug::EarlyGarbage.is_on() {
-            (query.spare, kept) = (Duration::ZERO, (0, None));
-        }
-        let (grace_ms, retention) = kept;
         let listed = env::spawn_blocking(move || {
             group.with_rows(|rows| {
                 partition::read::unread_garbage(rows, &query, grace_ms, retention.as_deref())

@@ -8,10 +8,10 @@ use serde_json::json;
 use tokio::time::sleep;
 
 use super::model::{PLAIN, REPLICA, VERSIONED};
+use super::operator::hosts_in;
 use super::settle::is_idle;
-use super::setup::create_bucket;
 use super::workload::Session;
-use super::{ADMIN, GATEWAYS, MINUTE, SECOND, Scenario};
+use super::{ADMIN, GATEWAYS, GRACE, MINUTE, SECOND, Scenario};
 use crate::client::{Admin, request};
 use crate::plan::Item;
 use crate::world::Host;
@@ -22,7 +22,6 @@ pub(super) const SCRATCH: &str = "scratch";
 
 impl Scenario {
     pub(super) async fn drill(&self) -> Result<()> {
-        create_bucket(Host::GATEWAY, SCRATCH, false).await?;
         if self.plan.has(Item::SlowClient) && !self.plan.has(Item::SmallDrives) {
             self.read_slowly().await?;
         }
@@ -32,7 +31,68 @@ impl Scenario {
         if self.plan.has(Item::Failover) {
             self.fail_over().await?;
         }
+        if self.plan.has(Item::MoveReplica) && self.plan.has(Item::OneWayPartition) {
+            self.elect_the_uninformed().await?;
+        }
         Ok(())
+    }
+
+    /// Fills the cluster and deletes the large objects, which leaves sparse volumes.
+    pub(super) async fn age(&self) -> Result<()> {
+        self.rest().await?;
+        let to = |method, size, number| request(method, format_args!("{SCRATCH}/{size}-{number}"));
+        let put = |size, number| {
+            to("PUT", size, number)
+                .body(vec![7; size])
+                .send(Host::GATEWAY)
+        };
+        let (mut count, mut refusals) = (0, 0);
+        while count < 100 && refusals < 3 {
+            let (large, _) = try_join(put(250_000, count), put(17_000, count)).await?;
+            count += 1;
+            if !large.status.is_success() {
+                refusals += 1;
+                self.wait(1).await;
+            }
+        }
+        let delete = |number| to("DELETE", 250_000, number).expect(Host::GATEWAY);
+        self.within(20, async || try_join_all((0..count).map(delete)).await)
+            .await?;
+        self.say(format_args!(
+            "{count} large objects were written and deleted"
+        ));
+        self.idle(GRACE).await;
+        Ok(())
+    }
+
+    /// A voter that hears nothing of a move from root may become the leader after it (PROTOCOLS 1).
+    async fn elect_the_uninformed(&self) -> Result<()> {
+        let groups = ADMIN.list("groups").await?;
+        let leader = |index: usize| groups[index]["leader"].as_u64().map(|it| Host(it as u8));
+        let (Some(root), Some(leader)) = (leader(0), leader(1)) else {
+            return Ok(());
+        };
+        let (mut voters, mut others) = (hosts_in(&groups[1]["voters"]), self.hosts());
+        others.retain(|host| !voters.contains(host) && *host != Host::GATEWAY);
+        voters.retain(|host| *host != leader);
+        voters.sort_by_key(|host| *host == root);
+        let (&[uninformed, from], Some(&to)) = (&voters[..], others.first()) else {
+            return Ok(());
+        };
+        self.say(format_args!(
+            "{uninformed} misses a move from {from} to {to}"
+        ));
+        let unheard = Stall::new(root, uninformed);
+        let request = json!({"from": from.0, "to": to.0});
+        ADMIN
+            .post(format_args!("groups/{}/move", groups[1]["id"]), request)
+            .await
+            .ok();
+        sleep(4 * SECOND).await;
+        let silence = [uninformed, to].map(|voter| Stall::new(leader, voter));
+        sleep(6 * SECOND).await;
+        drop((unheard, silence));
+        self.rest().await
     }
 
     /// A download completes although its object is deleted meanwhile (PROTOCOLS 20).

@@ -18,7 +18,6 @@ use super::{ADMIN, GATEWAYS, SECOND, Scenario, TIERS};
 use crate::client::{Admin, request};
 use crate::plan::{Item, Plan};
 use crate::world::drive::SimDrive;
-use crate::world::network::Stall;
 use crate::world::{Host, trace};
 
 /// The actions that happen once, and those that the operator repeats.
@@ -58,7 +57,7 @@ impl Agenda {
 }
 
 /// The numbers in a JSON list.
-fn hosts_in(list: &Value) -> Vec<Host> {
+pub(super) fn hosts_in(list: &Value) -> Vec<Host> {
     let numbers = list
         .as_array()
         .into_iter()
@@ -110,11 +109,9 @@ impl Scenario {
     pub(super) async fn operate(&self, end: Instant) -> Result<()> {
         loop {
             sleep(self.between(SECOND..4 * SECOND)).await;
-            let actions = [
-                self.agenda.borrow().pending.clone(),
-                self.plan.among(&REPEATED),
-            ]
-            .concat();
+            let mut actions = self.agenda.borrow().pending.clone();
+            actions.retain(|action| *action != Item::Drain || !self.drains_last());
+            actions.extend(self.plan.among(&REPEATED));
             if Instant::now() >= end || actions.is_empty() {
                 return Ok(());
             }
@@ -123,6 +120,13 @@ impl Scenario {
                 trace::note(format_args!("{action:?} failed: {error:#}"));
             }
         }
+    }
+
+    /// Whether the drain waits until the cluster has been full and emptied again.
+    pub(super) fn drains_last(&self) -> bool {
+        self.plan.has(Item::Drain)
+            && self.plan.has(Item::SmallDrives)
+            && self.plan.seed.is_multiple_of(2)
     }
 
     /// Performs an action, which is safe to repeat.
@@ -251,7 +255,6 @@ impl Scenario {
         result.map(|_| at)
     }
 
-    /// Moves a replica. Under one-way partitions, a voter may hear nothing of it from root.
     async fn move_replica(&self, admin: Admin) -> Result<String> {
         let groups = admin.list("groups").await?;
         ensure!(!groups.is_empty(), "no group is known");
@@ -267,14 +270,10 @@ impl Scenario {
         let (from, to) = from
             .zip(others.first())
             .context("no enclosure can take the replica")?;
-        let unaware = leader(&groups[0]).zip(voters.last());
-        let unaware = unaware.filter(|_| self.plan.has(Item::OneWayPartition));
-        let _stall = unaware.map(|(root, voter)| Stall::new(root, *voter));
         let request = json!({"from": from.0, "to": to.0});
         admin
             .post(format_args!("groups/{}/move", group["id"]), request.clone())
             .await?;
-        sleep(3 * SECOND).await;
         Ok(format!("group {} {request}", group["id"]))
     }
 

@@ -56,6 +56,9 @@ impl Scenario {
             self.remove_lost_drives().await
         })
         .await?;
+        if self.drains_last() {
+            self.age().await?;
+        }
         let pending = self.agenda.borrow().pending.clone();
         for action in pending {
             let what = format!("the operator can do {action:?}");

@@ -11,6 +11,7 @@ use enfilade_host::credentials::Token;
 use futures::future::try_join;
 use serde_json::{Value, json};
 
+use super::drills::SCRATCH;
 use super::model::{EXPIRING, LOCKED, PLAIN, REPLICA, SOURCE, VERSIONED};
 use super::{ADMIN, GATEWAYS, Scenario, TIERS};
 use crate::client::{Admin, PASSWORD, USER, request};
@@ -124,6 +125,7 @@ impl Scenario {
         for bucket in self.buckets() {
             create_bucket(Host::GATEWAY, bucket, bucket != PLAIN).await?;
         }
+        create_bucket(Host::GATEWAY, SCRATCH, false).await?;
         self.configure_storage().await?;
         self.configure_tiers().await?;
         self.configure_lifecycle().await?;

@@ -420,9 +420,10 @@ impl Scenario {
         key: String,
     ) -> Result<Outcome> {
         let begun = self.history.begin();
-        let attempt = session
-            .attempt(get, &["NoSuchKey", "NoSuchVersion"])
-            .await?;
+        // After a recovery, a placeholder delete marker may have the id of a deleted version.
+        let absent = ["NoSuchKey", "NoSuchVersion", "MethodNotAllowed"];
+        let known = 2 + usize::from(session.gateway == Host::SECOND);
+        let attempt = session.attempt(get, &absent[..known]).await?;
         let value = match &attempt {
             Ok(response) if response.status == 200 => {
                 let mut reading = Reading::default();

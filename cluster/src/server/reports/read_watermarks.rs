@@ -231,6 +231,9 @@ impl MetadataService {
 
     /// The minimum retention of a dead blob before nodes may delete it (PROTOCOLS 20).
     pub(crate) fn garbage_grace(&self) -> Duration {
+        if enfilade_core::bugs::Bug::EarlyGarbage.is_on() {
+            return Duration::ZERO;
+        }
         let normal = self.0.settings.keeper.garbage_grace;
         self.0.reads.grace(normal, self.0.env.clock.now())
     }

@@ -111,7 +111,12 @@ impl ShardRepair {
             Some(owner) => owner,
             None => match self.sources.owner(id).await {
                 OwnerLookup::Owner(owner) => owner,
-                OwnerLookup::Nowhere if here.is_none() => return Ok(Reference::Nowhere),
+                OwnerLookup::Nowhere if here.is_none() => {
+                    return Ok(match context.ledger.owner(id) {
+                        Some(owner) if self.is_gone(context, id, &owner).await? => Reference::Dead,
+                        _ => Reference::Nowhere,
+                    });
+                }
                 OwnerLookup::Nowhere | OwnerLookup::Unsure => {
                     return Err(RepairError::OwnerUnknown(id));
                 }

@@ -255,6 +255,9 @@ impl ShardRepair {
                 _ => false,
             };
             if !gone {
+                if let Some(owner) = owner {
+                    context.ledger.keep_owner(blob, *owner);
+                }
                 let stripes = |run: &(u32, u32)| LedgerRange::stripes(blob, run.0..=run.1);
                 waiting.extend(lacking.iter().map(stripes));
             }

@@ -261,3 +261,15 @@ async fn traffic_is_counted_by_what_it_is_for() {
     assert_eq!(metrics.traffic(Get, "read"), unit);
     ward.stop().await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_entry_that_arrives_after_its_blob_was_dropped_is_closed_by_the_node_that_made_it() {
+    let ward = Ward::new().await;
+    let dropped = BlobId::new(99);
+    let notes = &ward.stations[&1].agent.context.ledger;
+    notes.keep_owner(dropped, ward.owner(99));
+    let row = ward.row(0, LedgerRange::stripes(dropped, 0..=0));
+    root(&ward.metadata, RootCommand::ReportFaults(vec![row])).await;
+    ward.until_clear().await;
+    ward.stop().await;
+}

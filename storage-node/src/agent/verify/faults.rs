@@ -12,12 +12,15 @@ use enfilade_placement::{BlobId, DriveId, VolumeId};
 use parking_lot::{Mutex, MutexGuard};
 
 use crate::agent::Context;
+use crate::api::Owner;
 use crate::engine::{Engine, Fault, ShardKey};
 
 /// A shard with more corrupt fragments than this is reported as a whole.
 const FRAGMENTS_PER_SHARD: usize = 1000;
 /// Rows per report.
 const ROWS_PER_REPORT: usize = 500;
+/// The most remembered owners: 10 MB with the longest keys.
+const OWNERS_MAX: usize = 10_000;
 /// How long to wait before rereading a blob whose corrupt fragments could not be identified.
 const UNCLEAR: Duration = Duration::from_secs(3600);
 
@@ -31,6 +34,9 @@ pub(crate) struct LedgerNotes {
     aside: Mutex<Quarantine>,
     /// When each blob failed its checksum without an identifiable corrupt fragment.
     unclear: Mutex<BTreeMap<BlobId, Duration>>,
+    /// The owners of unreferenced blobs that this node has entered. The members may drop such a
+    /// blob before its entry is committed, and then nobody else can name its owner.
+    owners: Mutex<BTreeMap<BlobId, Owner>>,
 }
 
 #[derive(Default)]
@@ -62,6 +68,18 @@ impl LedgerNotes {
         let unclear = self.unclear.lock();
         let at = unclear.get(&blob);
         at.is_some_and(|at| now.saturating_sub(*at) < UNCLEAR)
+    }
+
+    pub(crate) fn keep_owner(&self, blob: BlobId, owner: Owner) {
+        let mut owners = self.owners.lock();
+        if owners.len() >= OWNERS_MAX {
+            owners.pop_first();
+        }
+        owners.insert(blob, owner);
+    }
+
+    pub(crate) fn owner(&self, blob: BlobId) -> Option<Owner> {
+        self.owners.lock().get(&blob).cloned()
     }
 
     /// Whether the quarantine is empty.
