@@ -4,6 +4,7 @@ mod doubt;
 mod dropped;
 mod full;
 mod hints;
+mod left;
 mod moves;
 mod panics;
 mod places;

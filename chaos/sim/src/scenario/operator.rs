@@ -87,7 +87,7 @@ pub(super) fn has_succeeded(job: &Value) -> Result<()> {
 }
 
 impl Scenario {
-    /// Returns the report of a job at its end. It first gets time without jumps, which interrupt it.
+    /// Returns the report of a job at its end. Jumps interrupt it, so they come later.
     pub(super) async fn await_job(&self, admin: Admin, job: &Value) -> Result<Value> {
         for _ in 0..30 {
             match has_ended(admin, job).await {

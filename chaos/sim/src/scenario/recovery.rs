@@ -98,7 +98,12 @@ impl Scenario {
             if self.plan.has(Item::TierMoves) {
                 let (action, tier) = (self.pick(&["migrate", "recall"]), self.pick(&TIERS));
                 let drop_remote = action == "recall";
-                let request = json!({"action": action, "bucket": bucket, "tier": tier, "drop_remote": drop_remote});
+                let request = json!({
+                    "action": action,
+                    "bucket": bucket,
+                    "tier": tier,
+                    "drop_remote": drop_remote,
+                });
                 self.run_job(ADMIN, "tier-moves", request).await?;
             }
         }

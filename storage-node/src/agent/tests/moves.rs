@@ -113,7 +113,7 @@ pub(super) async fn lose(ward: &mut Ward, number: u32) {
     root(&ward.metadata, RootCommand::SetDrive { drive, state }).await;
 }
 
-fn engine_of(ward: &Ward, number: u32) -> Arc<Engine> {
+pub(super) fn engine_of(ward: &Ward, number: u32) -> Arc<Engine> {
     ward.stations[&number].node.engines().remove(0)
 }
 
@@ -527,16 +527,6 @@ async fn a_stripe_that_is_lost_everywhere_holds_up_no_drain() {
     ward.stop().await;
 }
 
-#[tokio::test(start_paused = true)]
-async fn a_shard_that_was_left_behind_is_kept_while_it_holds_what_the_member_lacks() {
-    let (ward, written) = sealed().await;
-    leave_behind(&ward, vec![LedgerRange::stripes(written[0].0.id, 4..=4)]).await;
-    let (context, old) = (&ward.stations[&2].agent.context, engine_of(&ward, 2));
-    crate::agent::moves::drop_left(context, &old, ward.key(1), &now(&ward).await).await;
-    assert!(old.shard_stats(ward.key(1)).is_some());
-    ward.stop().await;
-}
-
 /// Starts the week that follows a restore, and waits until the node of member 1 has noticed.
 async fn finish_restore(ward: &Ward) {
     ward.metadata.set_recovery(Recovery {
@@ -600,7 +590,6 @@ async fn after_a_restore_a_source_is_kept_for_what_the_member_lacks_unless_that_
 #[tokio::test(start_paused = true)]
 async fn an_intent_that_only_a_stale_view_lists_is_tried_once_a_second() {
     let rig = Rig::new().await;
-    let before = rig.root.asked();
     rig.root.set_intent(Intent {
         id: enfilade_placement::IntentId::new(1),
         volume: VolumeId::new(99),
@@ -612,53 +601,13 @@ async fn an_intent_that_only_a_stale_view_lists_is_tried_once_a_second() {
         suspects: Vec::new(),
     });
     tokio::time::sleep(Duration::from_millis(2500)).await;
-    let asked = rig.root.asked() - before;
+    let asked = rig.root.asked_about(VolumeId::new(99));
     assert!((1..=3).contains(&asked), "{asked}");
     rig.agent.shutdown().await;
 }
 
-#[tokio::test(start_paused = true)]
-async fn the_source_of_a_move_is_dropped_although_its_volume_is_reopened() {
-    let (ward, _) = sealed().await;
-    let (source, key) = (ward.engine(1), ward.key(1));
-    begin(&ward, 1, Reason::Rebalance).await;
-    until_moved(&ward, 1).await;
-    let (volume, epoch) = (ward.volume.id, now(&ward).await.epoch);
-    root(&ward.metadata, RootCommand::ResumeVolume { volume, epoch }).await;
-    assert_eq!(now(&ward).await.state, VolumeState::Open);
-    assert!(source.shard_stats(key).is_some(), "its grace has ended");
-    until("it is dropped", || async {
-        source.shard_stats(key).is_none()
-    })
-    .await;
-    assert!(engine_of(&ward, SPARE).shard_stats(key).is_some());
-    ward.stop().await;
-}
-
-/// Flips member 1 to the spare drive, whose node has stopped, and waits until its old node knows.
-async fn leave_behind(ward: &Ward, lacks: Vec<LedgerRange>) {
-    ward.stations[&SPARE].agent.context.stop.cancel();
-    let intent = begin(ward, 1, Reason::Drain).await;
-    let flip = Flip {
-        intent: intent.id,
-        volume: intent.volume,
-        epoch: ward.volume.epoch,
-        member: 1,
-        bytes: 1,
-        lacks,
-        suspects: 0,
-    };
-    root(&ward.metadata, RootCommand::FlipMember(flip)).await;
-    root(&ward.metadata, RootCommand::EndMoves(vec![intent.id])).await;
-    let ended = ward.metadata.watch(0, Duration::ZERO).await.unwrap();
-    until("its node knows", || async {
-        ward.stations[&2].agent.context.view().revision >= ended.revision
-    })
-    .await;
-}
-
 /// Adds a committed blob that its owner does not reference.
-async fn append_dead(ward: &Ward, member: u8, epoch: Epoch) -> BlobId {
+pub(super) async fn append_dead(ward: &Ward, member: u8, epoch: Epoch) -> BlobId {
     let (engine, dead) = (ward.engine(member), BlobId::new(99));
     let header = append_of(ward.at(member).await, dead, 0, &sample(0..1, 4096));
     let append = Append {
@@ -674,37 +623,4 @@ async fn append_dead(ward: &Ward, member: u8, epoch: Epoch) -> BlobId {
     let appended = engine.append(ward.key(member), append, admission);
     appended.await.unwrap();
     dead
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_shard_that_was_left_behind_closes_the_entry_of_a_dead_blob_that_only_it_holds() {
-    let (ward, _) = sealed().await;
-    let old = ward.engine(1);
-    let dead = append_dead(&ward, 1, ward.volume.epoch).await;
-    leave_behind(&ward, vec![LedgerRange::stripes(dead, 0..=0)]).await;
-    ward.until_clear().await;
-    until("it is dropped", || async {
-        old.shard_stats(ward.key(1)).is_none()
-    })
-    .await;
-    ward.stop().await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_node_that_returns_reports_no_fault_of_a_shard_that_has_moved() {
-    let (mut ward, written) = sealed().await;
-    let (old, key) = (ward.engine(1), ward.key(1));
-    leave_behind(&ward, Vec::new()).await;
-    ward.stations[&2].agent.context.stop.cancel();
-    ward.rot(1, written[0].0.id, 0);
-    old.scrub(key).await.unwrap();
-    assert!(!old.faults(1).unwrap().is_empty());
-    drop(old);
-    ward.restart(1).await;
-    until("it is dropped", || async {
-        ward.engine(1).shard_stats(key).is_none()
-    })
-    .await;
-    assert_eq!(ward.ledger().await, []);
-    ward.stop().await;
 }

@@ -45,7 +45,8 @@ struct State {
     attached_by: BTreeMap<DriveId, RequestId>,
     volumes: BTreeMap<VolumeId, Volume>,
     hidden: BTreeSet<VolumeId>,
-    asked: usize,
+    /// The ids of each request for volumes.
+    asked: Vec<Vec<VolumeId>>,
     moves: Moves,
     beats: Vec<Heartbeat>,
     fenced: Vec<(u8, Epoch)>,
@@ -118,7 +119,15 @@ impl FakeRoot {
     }
 
     pub(super) fn asked(&self) -> usize {
-        self.state().asked
+        self.state().asked.len()
+    }
+
+    pub(super) fn asked_about(&self, volume: VolumeId) -> usize {
+        self.state()
+            .asked
+            .iter()
+            .filter(|ids| ids.contains(&volume))
+            .count()
     }
 
     pub(super) fn generation(&self, drive: DriveId) -> Generation {
@@ -379,7 +388,7 @@ impl State {
             Call::Time { .. } => Answer::Time(GroupTime(0)),
             Call::Propose { envelope, .. } => Answer::Outcome(self.propose(&envelope.command)?),
             Call::Volumes(ids) => {
-                self.asked += 1;
+                self.asked.push(ids.clone());
                 let known = ids.iter().filter_map(|id| self.volumes.get(id));
                 Answer::Volumes(known.cloned().collect())
             }

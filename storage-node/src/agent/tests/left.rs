@@ -1,0 +1,92 @@
+//! The shard that a move leaves behind on its source (PROTOCOLS 21).
+
+use enfilade_core::api::moves::{Flip, Reason};
+use enfilade_core::api::root::{LedgerRange, RootCommand};
+use enfilade_core::testing::until;
+
+use super::moves::{SPARE, append_dead, begin, engine_of, now, sealed, until_moved};
+use super::ward::{Ward, root};
+use super::*;
+
+/// Flips member 1 to the spare drive, whose node has stopped, and waits until its old node knows.
+async fn leave_behind(ward: &Ward, lacks: Vec<LedgerRange>) {
+    ward.stations[&SPARE].agent.context.stop.cancel();
+    let intent = begin(ward, 1, Reason::Drain).await;
+    let flip = Flip {
+        intent: intent.id,
+        volume: intent.volume,
+        epoch: ward.volume.epoch,
+        member: 1,
+        bytes: 1,
+        lacks,
+        suspects: 0,
+    };
+    root(&ward.metadata, RootCommand::FlipMember(flip)).await;
+    root(&ward.metadata, RootCommand::EndMoves(vec![intent.id])).await;
+    let ended = ward.metadata.watch(0, Duration::ZERO).await.unwrap();
+    until("its node knows", || async {
+        ward.stations[&2].agent.context.view().revision >= ended.revision
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_shard_that_was_left_behind_is_kept_while_it_holds_what_the_member_lacks() {
+    let (ward, written) = sealed().await;
+    leave_behind(&ward, vec![LedgerRange::stripes(written[0].0.id, 4..=4)]).await;
+    let (context, old) = (&ward.stations[&2].agent.context, engine_of(&ward, 2));
+    crate::agent::moves::drop_left(context, &old, ward.key(1), &now(&ward).await).await;
+    assert!(old.shard_stats(ward.key(1)).is_some());
+    ward.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_source_of_a_move_is_dropped_although_its_volume_is_reopened() {
+    let (ward, _) = sealed().await;
+    let (source, key) = (ward.engine(1), ward.key(1));
+    begin(&ward, 1, Reason::Rebalance).await;
+    until_moved(&ward, 1).await;
+    let (volume, epoch) = (ward.volume.id, now(&ward).await.epoch);
+    root(&ward.metadata, RootCommand::ResumeVolume { volume, epoch }).await;
+    assert_eq!(now(&ward).await.state, VolumeState::Open);
+    assert!(source.shard_stats(key).is_some(), "its grace has ended");
+    until("it is dropped", || async {
+        source.shard_stats(key).is_none()
+    })
+    .await;
+    assert!(engine_of(&ward, SPARE).shard_stats(key).is_some());
+    ward.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_shard_that_was_left_behind_closes_the_entry_of_a_dead_blob_that_only_it_holds() {
+    let (ward, _) = sealed().await;
+    let old = ward.engine(1);
+    let dead = append_dead(&ward, 1, ward.volume.epoch).await;
+    leave_behind(&ward, vec![LedgerRange::stripes(dead, 0..=0)]).await;
+    ward.until_clear().await;
+    until("it is dropped", || async {
+        old.shard_stats(ward.key(1)).is_none()
+    })
+    .await;
+    ward.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_returns_reports_no_fault_of_a_shard_that_has_moved() {
+    let (mut ward, written) = sealed().await;
+    let (old, key) = (ward.engine(1), ward.key(1));
+    leave_behind(&ward, Vec::new()).await;
+    ward.stations[&2].agent.context.stop.cancel();
+    ward.rot(1, written[0].0.id, 0);
+    old.scrub(key).await.unwrap();
+    assert!(!old.faults(1).unwrap().is_empty());
+    drop(old);
+    ward.restart(1).await;
+    until("it is dropped", || async {
+        ward.engine(1).shard_stats(key).is_none()
+    })
+    .await;
+    assert_eq!(ward.ledger().await, []);
+    ward.stop().await;
+}
