@@ -3,7 +3,7 @@
 use anyhow::{Context as _, Result, ensure};
 use chaos_check::history::{AUDITOR, Outcome};
 use chaos_check::tier::Fault;
-use futures::future::{try_join, try_join_all};
+use futures::future::{join, try_join, try_join_all};
 use serde_json::json;
 use tokio::time::sleep;
 
@@ -42,15 +42,14 @@ impl Scenario {
         self.rest().await?;
         let to = |method, size, number| request(method, format_args!("{SCRATCH}/{size}-{number}"));
         let put = |size, number| {
-            to("PUT", size, number)
-                .body(vec![7; size])
-                .send(Host::GATEWAY)
+            let put = to("PUT", size, number).body(vec![7; size]);
+            put.patient(3 * SECOND).send(Host::GATEWAY)
         };
         let (mut count, mut refusals) = (0, 0);
         while count < 100 && refusals < 3 {
-            let (large, _) = try_join(put(250_000, count), put(17_000, count)).await?;
+            let (large, _) = join(put(250_000, count), put(17_000, count)).await;
             count += 1;
-            if !large.status.is_success() {
+            if !large.is_ok_and(|response| response.status.is_success()) {
                 refusals += 1;
                 self.wait(1).await;
             }

@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 use super::model::{IMPORTED, SOURCE, Write};
+use super::settle::is_idle;
 use super::setup::CLASS;
 use super::{ADMIN, GATEWAYS, SECOND, Scenario, TIERS};
 use crate::client::{Admin, request};
@@ -215,17 +216,17 @@ impl Scenario {
             put.expect(Host::SECOND).await?;
             self.agenda.borrow_mut().source.push(write);
         }
-        let job = admin
-            .post(
-                format_args!("buckets/{IMPORTED}/import"),
-                json!({"from": "OLD"}),
-            )
-            .await?;
-        has_succeeded(
-            &self
-                .within(8, async || has_ended(ADMIN, &job).await)
-                .await?,
-        )?;
+        let path = format!("buckets/{IMPORTED}/import");
+        match admin.post(path, json!({"from": "OLD"})).await {
+            Ok(job) => has_succeeded(
+                &self
+                    .within(8, async || has_ended(ADMIN, &job).await)
+                    .await?,
+            )?,
+            // An earlier attempt has ended unseen.
+            Err(error) if error.to_string().contains("already exists") => is_idle(admin).await?,
+            Err(error) => return Err(error),
+        }
         // From now on, clients read the objects while they are copied.
         for write in std::mem::take(&mut self.agenda.borrow_mut().source) {
             self.expect_write(&write);
@@ -233,7 +234,7 @@ impl Scenario {
             self.history
                 .finish(write.begun, 0, Action::Put { key, value }, Outcome::Acked);
         }
-        Ok(job["id"].to_string())
+        Ok(IMPORTED.to_owned())
     }
 
     async fn split(&self, admin: Admin, bucket: &str) -> Result<String> {
