@@ -46,6 +46,8 @@ pub(super) struct Agenda {
     pub(super) victims: Vec<SimDrive>,
     pub(super) lost: BTreeSet<DriveId>,
     pub(super) has_lost_metadata: bool,
+    /// What the audits of tiers have reported.
+    pub(super) sweep_notes: String,
 }
 
 impl Agenda {

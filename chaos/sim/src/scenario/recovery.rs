@@ -18,7 +18,7 @@ use super::drills::SCRATCH;
 use super::model::{IMPORTED, PLAIN};
 use super::settle::is_idle;
 use super::setup::{CLASS, create_bucket};
-use super::{ADMIN, GRACE, SECOND, Scenario, TIERS};
+use super::{ADMIN, DAY, GRACE, SECOND, Scenario, TIERS};
 use crate::client::{Admin, elements, request};
 use crate::plan::Item;
 use crate::world::Host;
@@ -33,6 +33,13 @@ impl backup::Source for Admin {
         let part = part.and_then(|part| Ok(decode(&part)?));
         part.map_err(|error| MetadataError::Unavailable(format!("{error:#}")))
     }
+}
+
+/// Whether a tier has a chunk without a manifest.
+fn has_strays(names: &[String]) -> bool {
+    let objects = names.iter().filter(|name| name.starts_with("objects/"));
+    let mut copies = objects.filter_map(|name| name.rsplit_once('.'));
+    copies.any(|(copy, _)| !names.contains(&format!("{copy}.json")))
 }
 
 impl Scenario {
@@ -123,6 +130,14 @@ impl Scenario {
                     .await
             };
             self.until("a tier can be claimed", claim).await?;
+        }
+        // Only an audit removes what the former owner left half written, once that is old enough.
+        if self.tiers[..tiers.len()]
+            .iter()
+            .any(|tier| has_strays(&tier.names()))
+        {
+            self.idle(2 * DAY).await;
+            self.repair_tiers(admin, tiers).await?;
         }
         Ok(())
     }

@@ -205,6 +205,7 @@ impl Scenario {
             let jobs = self.until("a tier can be audited", audit).await?;
             has_succeeded(&self.await_job(admin, &jobs["copies"]).await?)?;
             let sweep = self.await_job(admin, &jobs["unreferenced"]).await?;
+            self.agenda.borrow_mut().sweep_notes += &sweep["notes"].to_string();
             // What expired between a restore and the claim has kept its copy (PROTOCOLS 9).
             let mut notes = sweep["notes"].as_array().into_iter().flatten();
             let has_expired = |note: &Value| note.to_string().contains(EXPIRING);
@@ -218,10 +219,20 @@ impl Scenario {
         Ok(())
     }
 
+    /// The names on a tier, except the inherited copies that an audit has kept and reported.
+    fn objects_on(&self, index: usize) -> Vec<String> {
+        let (mut names, agenda) = (self.tiers[index].names(), self.agenda.borrow());
+        names.retain(|name| {
+            let copy = name.rsplit('/').next().and_then(|file| file.get(..32));
+            copy.is_none_or(|copy| !agenda.sweep_notes.contains(&format!("kept copy {copy}")))
+        });
+        names
+    }
+
     /// Requires that a tier holds the copies that the cluster counts, and nothing else.
     pub(super) async fn is_tidy(&self, admin: Admin, index: usize) -> Result<()> {
         let tier = admin.get(format_args!("tiers/{}", TIERS[index])).await?;
-        let names = self.tiers[index].names();
+        let names = self.objects_on(index);
         let names: Vec<&str> = names.iter().map(String::as_str).collect();
         let copies = tier["copies"].as_u64().unwrap_or(u64::MAX) as usize;
         garbage::check(&names, copies).map_err(anyhow::Error::msg)
@@ -283,7 +294,7 @@ impl Scenario {
                 }
             }
             for index in 0..tiers {
-                garbage_is_gone(&self.tiers[index].names())?;
+                garbage_is_gone(&self.objects_on(index))?;
                 self.is_tidy(Admin(gateway), index).await?;
             }
             is_idle(Admin(gateway)).await

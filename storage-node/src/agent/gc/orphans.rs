@@ -126,11 +126,14 @@ async fn condemn_on(context: &Context, engine: &Arc<Engine>, shortage: Option<&S
     let Some(volumes) = context.volumes(&ids).await else {
         return;
     };
+    let left = context.claims.left_behind();
     for shard in shards {
         let Some(volume) = volumes.get(&shard.key.volume) else {
             continue;
         };
-        let ours = volume.members.get(usize::from(shard.key.member)) == Some(&Some(engine.id()));
+        // A shard that a move left behind may be the last that holds a blob in the ledger.
+        let ours = volume.members.get(usize::from(shard.key.member)) == Some(&Some(engine.id()))
+            || left.contains(&(engine.id(), shard.key));
         if !ours || shortage.is_some_and(|shortage| !shortage.kinds.contains(&volume.kind())) {
             continue;
         }

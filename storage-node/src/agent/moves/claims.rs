@@ -165,19 +165,21 @@ async fn is_needed(
             let mut stripes = held.fragments().map(|(stripe, _)| stripe);
             stripes.any(|stripe| (first..=last).contains(&stripe) && !held.bad.contains(&stripe))
         };
-        let Some(held) = held.iter().find(|held| held.blob == blob && has(held)) else {
+        let Some(held) = held.iter().find(|held| held.blob == blob) else {
             continue;
         };
         // No member may be left that knows the owner, and could tell that the blob is dead.
-        let owner = held
-            .owner
-            .as_ref()
-            .filter(|_| held.committed && !context.keeps_unnamed());
+        let owner = held.owner.as_ref().filter(|_| !context.keeps_unnamed());
         match owner {
             Some(owner) if context.metadata.blob(&owner.at, blob).await?.is_none() => {
+                // Orphan collection decides, and removes the entry.
+                if !held.committed {
+                    return Ok(true);
+                }
                 faults::forget(context, &BTreeSet::from([(volume.id, blob)])).await?;
             }
-            _ => return Ok(true),
+            _ if has(held) => return Ok(true),
+            _ => {}
         }
     }
     if context.keeps_unnamed() {

@@ -60,16 +60,21 @@ async fn the_source_of_a_move_is_dropped_although_its_volume_is_reopened() {
 
 #[tokio::test(start_paused = true)]
 async fn a_shard_that_was_left_behind_closes_the_entry_of_a_dead_blob_that_only_it_holds() {
-    let (ward, _) = sealed().await;
-    let old = ward.engine(1);
-    let dead = append_dead(&ward, 1, ward.volume.epoch).await;
-    leave_behind(&ward, vec![LedgerRange::stripes(dead, 0..=0)]).await;
-    ward.until_clear().await;
-    until("it is dropped", || async {
-        old.shard_stats(ward.key(1)).is_none()
-    })
-    .await;
-    ward.stop().await;
+    for is_corrupt in [false, true] {
+        let (ward, _) = sealed().await;
+        let old = ward.engine(1);
+        let dead = append_dead(&ward, 1, ward.volume.epoch).await;
+        if is_corrupt {
+            old.enter_wrong(ward.key(1), dead, &[0]).await.unwrap();
+        }
+        leave_behind(&ward, vec![LedgerRange::stripes(dead, 0..=0)]).await;
+        ward.until_clear().await;
+        until("it is dropped", || async {
+            old.shard_stats(ward.key(1)).is_none()
+        })
+        .await;
+        ward.stop().await;
+    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -88,5 +93,22 @@ async fn a_node_that_returns_reports_no_fault_of_a_shard_that_has_moved() {
     })
     .await;
     assert_eq!(ward.ledger().await, []);
+    ward.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_shard_that_was_left_behind_goes_with_the_orphan_that_only_it_holds() {
+    let (ward, written) = sealed().await;
+    let (old, orphan) = (ward.engine(1), written[3].0.id);
+    leave_behind(&ward, vec![LedgerRange::stripes(orphan, 0..=0)]).await;
+    for number in [1, 3, 4] {
+        ward.stations[&number].agent.context.stop.cancel();
+    }
+    tokio::time::advance(Duration::from_secs(49 * 3600)).await;
+    ward.until_clear().await;
+    until("it is dropped", || async {
+        old.shard_stats(ward.key(1)).is_none()
+    })
+    .await;
     ward.stop().await;
 }

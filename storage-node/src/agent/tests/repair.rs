@@ -265,10 +265,13 @@ async fn traffic_is_counted_by_what_it_is_for() {
 #[tokio::test(start_paused = true)]
 async fn an_entry_that_arrives_after_its_blob_was_dropped_is_closed_by_the_node_that_made_it() {
     let ward = Ward::new().await;
-    let dropped = BlobId::new(99);
+    let (engine, key) = (ward.engine(0), ward.key(0));
+    let dead = super::moves::append_dead(&ward, 0, ward.volume.epoch).await;
+    engine.enter_wrong(key, dead, &[0]).await.unwrap();
     let notes = &ward.stations[&1].agent.context.ledger;
-    notes.keep_owner(dropped, ward.owner(99));
-    let row = ward.row(0, LedgerRange::stripes(dropped, 0..=0));
+    until("it is reported", || async { notes.owner(dead).is_some() }).await;
+    engine.delete(key, dead, Vec::new()).await.unwrap();
+    let row = ward.row(0, LedgerRange::stripes(dead, 0..=0));
     root(&ward.metadata, RootCommand::ReportFaults(vec![row])).await;
     ward.until_clear().await;
     ward.stop().await;

@@ -13,7 +13,8 @@ use parking_lot::{Mutex, MutexGuard};
 
 use crate::agent::Context;
 use crate::api::Owner;
-use crate::engine::{Engine, Fault, ShardKey};
+use crate::api::read::InventoryBlob;
+use crate::engine::{Engine, EngineError, Fault, ShardKey};
 
 /// A shard with more corrupt fragments than this is reported as a whole.
 const FRAGMENTS_PER_SHARD: usize = 1000;
@@ -34,8 +35,8 @@ pub(crate) struct LedgerNotes {
     aside: Mutex<Quarantine>,
     /// When each blob failed its checksum without an identifiable corrupt fragment.
     unclear: Mutex<BTreeMap<BlobId, Duration>>,
-    /// The owners of unreferenced blobs that this node has entered. The members may drop such a
-    /// blob before its entry is committed, and then nobody else can name its owner.
+    /// The owners of the blobs that this node has entered. The members may drop a blob before its
+    /// entry is committed, and then nobody else can name its owner.
     owners: Mutex<BTreeMap<BlobId, Owner>>,
 }
 
@@ -168,17 +169,24 @@ pub(crate) async fn look_again(context: &Context) {
 /// Whether a blob stays quarantined: it has corrupt fragments here and is not known to be
 /// referenced.
 async fn is_aside(context: &Context, engine: &Arc<Engine>, key: ShardKey, blob: BlobId) -> bool {
-    let after = blob.get().checked_sub(1).map(BlobId::new);
-    let Ok((found, _)) = engine.inventory(key, after, 1).await else {
-        return true;
-    };
-    let Some(held) = found.into_iter().find(|held| held.blob == blob) else {
-        return false;
+    let held = match held(engine, key, blob).await {
+        Ok(Some(held)) => held,
+        found => return found.is_err(),
     };
     match held.owner.filter(|_| !held.bad.is_empty()) {
         Some(owner) => !matches!(context.metadata.blob(&owner.at, blob).await, Ok(Some(_))),
         None => false,
     }
+}
+
+async fn held(
+    engine: &Arc<Engine>,
+    key: ShardKey,
+    blob: BlobId,
+) -> Result<Option<InventoryBlob>, EngineError> {
+    let after = blob.get().checked_sub(1).map(BlobId::new);
+    let (found, _) = engine.inventory(key, after, 1).await?;
+    Ok(found.into_iter().find(|held| held.blob == blob))
 }
 
 /// Reports faults until the agent stops.
@@ -248,6 +256,13 @@ async fn rows(context: &Context) -> Option<(BTreeSet<LedgerRow>, bool)> {
             }
             if fragment.is_some_and(|(blob, _)| aside.contains(&(engine.id(), key, blob))) {
                 continue;
+            }
+            if let Some((blob, _)) = fragment.filter(|it| context.ledger.owner(it.0).is_none())
+                && let Ok(Some(InventoryBlob {
+                    owner: Some(owner), ..
+                })) = held(&engine, key, blob).await
+            {
+                context.ledger.keep_owner(blob, owner);
             }
             found
                 .entry((engine.id(), key))
