@@ -103,7 +103,7 @@ pub(crate) async fn run(args: NodeArgs) -> Result<()> {
     served.map_err(explain)
 }
 
-/// What stops a process.
+/// The source of a process's stop signal.
 pub(crate) trait Stop {
     /// Waits for a request to stop.
     async fn requested(&mut self) -> StopReason;

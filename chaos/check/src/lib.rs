@@ -1,4 +1,4 @@
-//! What the scenarios on real processes and the simulation share: the history of a run, its
+//! Code shared by the scenarios on real processes and the simulation: the history of a run, its
 //! checks, the bytes that clients write, and a faulty tier.
 
 #![expect(missing_docs, reason = "only chaos and the simulation use this crate")]

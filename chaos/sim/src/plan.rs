@@ -1,4 +1,4 @@
-//! What a seed is made of: a random subset of the features, operator actions and faults.
+//! The plan of a seed: a random subset of the features, operator actions and faults.
 
 use std::collections::BTreeSet;
 use std::fmt;

@@ -27,7 +27,7 @@ const LEASE: Duration = Duration::from_millis(2250);
 
 type Metrics = RaftMetrics<TypeConfig>;
 
-/// What the replicas of one incarnation of a cluster have done so far.
+/// The observed history of the replicas of one incarnation of a cluster.
 #[derive(Default)]
 pub struct Monitor {
     groups: BTreeMap<PartitionId, Observed>,

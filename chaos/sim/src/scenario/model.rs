@@ -85,7 +85,7 @@ pub(super) fn version_register(bucket: &str, key: &str, id: &str) -> String {
     format!("{bucket}?{key}?{id}")
 }
 
-/// What clients have written.
+/// The writes of all clients.
 #[derive(Default)]
 pub(super) struct Model {
     /// Every key, with its bucket.

@@ -33,7 +33,7 @@ const REPEATED: [Item; 7] = [
     Item::TierMoves,
 ];
 
-/// What has happened to the hardware, and what remains to be done.
+/// The state of the hardware, and the operator's remaining work.
 #[derive(Default)]
 pub(super) struct Agenda {
     /// The actions of [`ONCE`] that have not succeeded yet.
@@ -46,7 +46,7 @@ pub(super) struct Agenda {
     pub(super) victims: Vec<SimDrive>,
     pub(super) lost: BTreeSet<DriveId>,
     pub(super) has_lost_metadata: bool,
-    /// What the audits of tiers have reported.
+    /// The notes of all tier audits.
     pub(super) sweep_notes: String,
 }
 
@@ -225,7 +225,7 @@ impl Scenario {
                     .within(8, async || has_ended(ADMIN, &job).await)
                     .await?,
             )?,
-            // An earlier attempt has ended unseen.
+            // The import is complete, but its response was lost.
             Err(error) if error.to_string().contains("already exists") => is_idle(admin).await?,
             Err(error) => return Err(error),
         }

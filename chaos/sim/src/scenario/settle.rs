@@ -206,7 +206,7 @@ impl Scenario {
             has_succeeded(&self.await_job(admin, &jobs["copies"]).await?)?;
             let sweep = self.await_job(admin, &jobs["unreferenced"]).await?;
             self.agenda.borrow_mut().sweep_notes += &sweep["notes"].to_string();
-            // What expired between a restore and the claim has kept its copy (PROTOCOLS 9).
+            // A version that expired between a restore and the claim keeps its copy (PROTOCOLS 9).
             let mut notes = sweep["notes"].as_array().into_iter().flatten();
             let has_expired = |note: &Value| note.to_string().contains(EXPIRING);
             if sweep["failed"] != 0 && self.plan.has(Item::Restore) && notes.all(has_expired) {
@@ -259,7 +259,7 @@ impl Scenario {
             Ok(())
         };
         self.until("everything can be deleted", delete).await?;
-        // What a restore left unreferenced waits for the monthly reference check.
+        // Blobs that a restore left unreferenced wait for the monthly reference check.
         if self.plan.has(Item::Restore) {
             for time in [8 * DAY, 31 * DAY] {
                 self.idle(time).await;

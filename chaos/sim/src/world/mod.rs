@@ -74,7 +74,7 @@ impl fmt::Display for Host {
     }
 }
 
-/// What a host asks of the loop, which acts between two steps.
+/// A request of a host to the loop, which acts between two steps.
 enum Order {
     /// Replaces the runtime of a host, and starts its process if that is enabled.
     Reset(Host),
