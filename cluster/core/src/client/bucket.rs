@@ -256,11 +256,11 @@ impl<T: Transport> Client<T> {
             epoch,
             command,
         };
-        let call = Call::Propose {
+        let mut call = Call::Propose {
             partition,
             envelope,
         };
-        match self.perform(&call, effort).await? {
+        match self.submit(&mut call, effort).await? {
             Answer::Outcome(outcome) => Ok(outcome),
             _ => Err(unexpected(&call)),
         }

@@ -90,12 +90,13 @@ impl<T: Transport> Client<T> {
     ) -> Result<RootOutcome> {
         self.require(command.since(), effort).await?;
         let deadline = self.deadline(PartitionId::ROOT, effort).await?;
-        let call = Call::Root(RootEnvelope {
+        let mut call = Call::Root(RootEnvelope {
             request,
             deadline,
             command,
         });
-        expect!(&call, self.perform(&call, effort).await?, Answer::Root)
+        let answer = self.submit(&mut call, effort).await?;
+        expect!(&call, answer, Answer::Root)
     }
 }
 
@@ -127,15 +128,12 @@ impl<T: Transport> MetadataClient for Client<T> {
             command,
         };
         loop {
-            let call = Call::Propose {
+            let mut call = Call::Propose {
                 partition,
                 envelope,
             };
-            let outcome = expect!(
-                &call,
-                self.perform(&call, &mut effort).await?,
-                Answer::Outcome
-            )?;
+            let answer = self.submit(&mut call, &mut effort).await?;
+            let outcome = expect!(&call, answer, Answer::Outcome)?;
             let Err(Refusal::StaleRoute(newer)) = outcome else {
                 return Ok(outcome);
             };

@@ -125,12 +125,6 @@ impl<T: Transport> Client<T> {
             let error = match self.transport.call(replica, call, limit).await {
                 Ok(answer) => {
                     self.leaders.set(group, Some(replica));
-                    // The cached time is stale if the group has caught up after a pause.
-                    if let Answer::Outcome(Err(Refusal::Expired))
-                    | Answer::Root(Err(RootRefusal::Expired)) = answer
-                    {
-                        self.times.set(group, None);
-                    }
                     return Ok(answer);
                 }
                 Err(error) => error,
@@ -150,6 +144,29 @@ impl<T: Transport> Client<T> {
             }
             self.pause(effort, error).await?;
         }
+    }
+
+    /// Performs a proposal. A group that catches up after a pause can pass a deadline at once, so a
+    /// command that was certainly never applied gets a new one (PROTOCOLS 2).
+    pub(super) async fn submit(&self, call: &mut Call, effort: &mut RetryState) -> Result<Answer> {
+        let group = call.group().unwrap_or(PartitionId::ROOT);
+        let answer = self.perform(call, effort).await?;
+        let (Answer::Outcome(Err(Refusal::Expired)) | Answer::Root(Err(RootRefusal::Expired))) =
+            answer
+        else {
+            return Ok(answer);
+        };
+        self.times.set(group, None);
+        let is_new = effort.uncertain.is_none() && self.env.clock.now() < effort.end;
+        match call {
+            _ if !is_new || !self.transport.is_retried() => return Ok(answer),
+            Call::Root(envelope) => envelope.deadline = self.deadline(group, effort).await?,
+            Call::Propose { envelope, .. } => {
+                envelope.deadline = self.deadline(group, effort).await?;
+            }
+            _ => return Ok(answer),
+        }
+        self.perform(call, effort).await
     }
 
     /// Backs off, with jitter, before the next attempt.

@@ -147,6 +147,8 @@ impl<T: Transport> Client<T> {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::atomic::{AtomicBool, Ordering};
+
     use enfilade_placement::{BucketId, ClusterId, EnclosureId, Profile, RequestId};
 
     use super::*;
@@ -154,11 +156,29 @@ mod tests {
     use crate::api::command::{Conditions, KeyOp, Refusal, WriteRequest};
     use crate::api::memory::MemoryMetadata;
     use crate::api::root::{BootstrapParams, RootCommand, RootRefusal};
+    use crate::client::ClientSettings;
     use crate::env::Env;
-    use crate::testing::FaultyMetadata;
+
+    /// A service that can leave the outcome of the next proposal unknown.
+    struct Doubtful(MemoryMetadata, AtomicBool);
+
+    #[async_trait::async_trait]
+    impl Transport for Doubtful {
+        fn replicas(&self) -> Vec<EnclosureId> {
+            self.0.transport.replicas()
+        }
+
+        async fn call(&self, to: EnclosureId, call: &Call, limit: Duration) -> Result<Answer> {
+            let proposes = matches!(call, Call::Root(_) | Call::Propose { .. });
+            match proposes && self.1.swap(false, Ordering::SeqCst) {
+                true => Err(MetadataError::UnknownOutcome("lost".to_owned())),
+                false => self.0.transport.call(to, call, limit).await,
+            }
+        }
+    }
 
     #[tokio::test(start_paused = true)]
-    async fn a_group_that_catches_up_costs_a_client_one_request() {
+    async fn a_group_that_catches_up_expires_only_commands_in_doubt() {
         let birth = BootstrapParams {
             cluster: ClusterId::new(1),
             profile: Profile::new(4, 2).unwrap(),
@@ -167,8 +187,10 @@ mod tests {
             replicas: vec![EnclosureId::new(1)],
         };
         let env = Env::seeded(1);
-        let client = FaultyMetadata::around(MemoryMetadata::born(birth, env.clone()), env);
-        let expired = async |number| {
+        let service = Doubtful(MemoryMetadata::born(birth, env.clone()), false.into());
+        let client = Client::new(service, env, ClientSettings::default());
+        let Doubtful(service, doubt) = &client.transport;
+        let expired = async |number, in_doubt| {
             let request = RequestId::new(number);
             let root = client.root(request, RootCommand::EndMoves(Vec::new()));
             let write = client.write(WriteRequest {
@@ -182,14 +204,16 @@ mod tests {
                     modified_ms: 0,
                 },
             });
-            [
-                root.await.unwrap() == Err(RootRefusal::Expired),
-                write.await.unwrap() == Err(Refusal::Expired),
-            ]
+            doubt.store(in_doubt, Ordering::SeqCst);
+            let root = root.await.unwrap() == Err(RootRefusal::Expired);
+            doubt.store(in_doubt, Ordering::SeqCst);
+            [root, write.await.unwrap() == Err(Refusal::Expired)]
         };
-        assert_eq!(expired(1).await, [false; 2]);
-        client.inner.advance(Duration::from_secs(3600));
-        assert_eq!(expired(2).await, [true; 2]);
-        assert_eq!(expired(3).await, [false; 2]);
+        assert_eq!(expired(1, false).await, [false; 2]);
+        service.advance(Duration::from_secs(3600));
+        assert_eq!(expired(2, false).await, [false; 2]);
+        service.advance(Duration::from_secs(3600));
+        assert_eq!(expired(3, true).await, [true; 2]);
+        assert_eq!(expired(4, true).await, [false; 2]);
     }
 }
