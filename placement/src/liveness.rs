@@ -1,8 +1,8 @@
 //! Derives enclosure states from heartbeats, with a brake on automatic `out` (PROTOCOLS 23).
 //!
 //! Heartbeats exist only in the leader's memory; [`judge`] returns the state changes to commit. A
-//! new leader starts every timeout at its election. An `out` enclosure returns only after an actual
-//! heartbeat, and its drives are reconciled first (PROTOCOLS 26).
+//! new leader starts every timeout at its election, but a state improves only after a heartbeat.
+//! The drives of an enclosure that was `out` are reconciled first (PROTOCOLS 26).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -126,14 +126,10 @@ pub fn judge(
         let Some(silence) = observed.silence.get(&enclosure.id) else {
             continue;
         };
+        let is_heard = observed.heard.contains(&enclosure.id);
         let to = match enclosure.state {
-            EnclosureState::Out => {
-                let back = observed.heard.contains(&enclosure.id) && *silence < settings.suspect;
-                if !back {
-                    continue;
-                }
-                EnclosureState::Up
-            }
+            EnclosureState::Out if is_heard && *silence < settings.suspect => EnclosureState::Up,
+            EnclosureState::Out => continue,
             EnclosureState::Down if *silence >= settings.out => {
                 if observed.held.contains(&enclosure.id) {
                     continue;
@@ -146,6 +142,7 @@ pub fn judge(
                 EnclosureState::Out
             }
             _ if *silence >= settings.down => EnclosureState::Down,
+            EnclosureState::Suspect | EnclosureState::Down if !is_heard => continue,
             _ if *silence >= settings.suspect => EnclosureState::Suspect,
             _ => EnclosureState::Up,
         };

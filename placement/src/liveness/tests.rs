@@ -96,10 +96,13 @@ fn silence_makes_suspect_then_down_then_out() {
 #[test]
 fn an_enclosure_that_is_heard_again_is_up() {
     use EnclosureState::{Down, Out, Suspect, Up};
-    // A new leader has not heard those that it takes for heard.
+    // A new leader's timeouts start at zero, although it has heard nobody.
     for (state, heard, after) in [
-        (Suspect, false, Up),
-        (Down, false, Up),
+        (Up, false, Up),
+        (Suspect, false, Suspect),
+        (Suspect, true, Up),
+        (Down, false, Down),
+        (Down, true, Up),
         (Out, false, Out),
         (Out, true, Up),
     ] {
@@ -110,7 +113,7 @@ fn an_enclosure_that_is_heard_again_is_up() {
         case.settle();
         assert_eq!(case.state(3), after);
         let silent = case.silent(&[3], 30).judge();
-        let stays = state == Out && !heard;
+        let stays = matches!(after, Down | Out);
         assert_eq!(silent.changes.is_empty(), stays);
     }
 }

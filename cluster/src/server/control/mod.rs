@@ -495,9 +495,10 @@ impl ControlLoop {
         let time = service.root_time().unwrap_or(view.time);
         let ago = |at: &GroupTime| Duration::from_millis(time.0.saturating_sub(at.0));
         let outs = view.outs.iter().map(|(id, at)| (*id, ago(at)));
+        let heard = beats.iter().filter(|(_, (at, _))| *at >= lead.since);
         let observed = Observations {
             silence,
-            heard: beats.keys().copied().collect(),
+            heard: heard.map(|(id, _)| *id).collect(),
             outs: outs.collect(),
             // During a recovery, mark nothing out before the inventory is known.
             held: match view.is_recovering() {
