@@ -269,6 +269,7 @@ async fn the_status_names_versions_whose_copies_have_left_the_tier() {
     cluster.up().await;
     until_told(&cluster).await;
     admin(&cluster, "meta restore finish").await;
+    assert_eq!(keys(&report(&cluster, "--gone").await), DELETED);
     for key in DELETED {
         eventually(|| names_unreadable(&cluster, key)).await;
         assert!(!names_unreadable(&cluster, "data/kept").await);

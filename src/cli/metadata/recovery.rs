@@ -27,7 +27,7 @@ pub struct RestoreStatusArgs {
     /// Lists blobs on drives that no record references, because they are newer than the backup.
     #[arg(long)]
     pub newer: bool,
-    /// Lists referenced blobs whose fragments are gone, and of which no tier has a known copy.
+    /// Lists the objects whose data is neither on the drives nor in a known remote copy.
     #[arg(long, conflicts_with = "newer")]
     pub(crate) gone: bool,
     #[command(flatten)]
@@ -147,13 +147,19 @@ async fn newer(args: &RestoreStatusArgs) -> Result<()> {
 async fn gone(args: &RestoreStatusArgs) -> Result<()> {
     let client = client(&args.admin)?;
     let names: Vec<String> = client.get("buckets").await?;
-    let mut any = false;
+    let (mut any, mut unchecked) = (false, 0);
     for name in names {
         let path = format!("buckets/{name}/gone");
         let mut request = extents::ExtentsRequest::default();
         loop {
             let page: GonePage = client.post(&path, &request).await?;
-            any |= !page.blobs.is_empty();
+            any |= !page.blobs.is_empty() || !page.versions.is_empty();
+            unchecked += page.unchecked;
+            lines(args.admin.json, &page.versions, |text, version| {
+                let object = format!("{}/{}", version.bucket, version.key);
+                let id = &version.version_id;
+                write!(text, "version {id} has lost its remote copies: {object:?}")
+            })?;
             lines(args.admin.json, &page.blobs, |text, blob| {
                 let (id, gone, stripes) = (&blob.blob, blob.gone, blob.stripes);
                 write!(text, "{id} {gone} of {stripes} stripes are lost")?;
@@ -167,6 +173,12 @@ async fn gone(args: &RestoreStatusArgs) -> Result<()> {
                 None => break,
             }
         }
+    }
+    if unchecked > 0 {
+        tracing::warn!(
+            unchecked,
+            "the list is incomplete: skipped versions whose remote is not responding"
+        );
     }
     if any {
         tracing::warn!(

@@ -110,7 +110,9 @@ async fn list_extents(
     let page = async {
         let bucket = bucket_id(&*cluster.view().await?, &name)?;
         Ok(Json(
-            extents::page(cluster.metadata.as_ref(), bucket, request).await?,
+            extents::page(cluster.metadata.as_ref(), bucket, request)
+                .await?
+                .0,
         ))
     };
     timeout(EXTENTS_TIMEOUT, page).await?

@@ -25,7 +25,11 @@ const BLOBS: usize = 1000;
 /// Upload parts per metadata request.
 const PARTS: u32 = 1000;
 
-/// Returns one page of the bucket's blobs that are stored in volumes.
+/// A version's key and record.
+pub(crate) type Keyed = (String, ObjectRecord);
+
+/// Returns one page of the bucket's blobs that are stored in volumes, and the versions that it
+/// covers.
 ///
 /// # Errors
 /// When the metadata service is unavailable.
@@ -33,10 +37,10 @@ pub(crate) async fn page(
     metadata: &dyn MetadataClient,
     bucket: BucketId,
     request: ExtentsRequest,
-) -> MetadataResult<Page> {
+) -> MetadataResult<(Page, Vec<Keyed>)> {
     match request.after.unwrap_or_default() {
         Cursor::Versions(after) => versions(metadata, bucket, after).await,
-        Cursor::Uploads(after) => uploads(metadata, bucket, after).await,
+        Cursor::Uploads(after) => Ok((uploads(metadata, bucket, after).await?, Vec::new())),
     }
 }
 
@@ -44,7 +48,7 @@ async fn versions(
     metadata: &dyn MetadataClient,
     bucket: BucketId,
     after: Option<(String, Option<Stamp>)>,
-) -> MetadataResult<Page> {
+) -> MetadataResult<(Page, Vec<Keyed>)> {
     let query = VersionsQuery {
         after,
         limit: KEYS,
@@ -53,36 +57,43 @@ async fn versions(
     let listed = metadata.versions(bucket, query).await?;
     let objects = listed.versions.into_iter();
     let objects = objects.filter(|version| version.kind == VersionKind::Object);
-    let found: Vec<Vec<BlobPlace>> = stream::iter(objects)
+    let found: Vec<_> = stream::iter(objects)
         .map(|version| of_version(metadata, bucket, version))
         .buffered(CONCURRENCY)
         .try_collect()
         .await?;
-    Ok(Page {
-        blobs: found.into_iter().flatten().collect(),
+    let (blobs, versions): (Vec<_>, _) = found.into_iter().flatten().unzip();
+    let page = Page {
+        blobs: blobs.into_iter().flatten().collect(),
         next: Some(match listed.next {
             Some(next) => Cursor::Versions(Some(next)),
             None => Cursor::Uploads(None),
         }),
-    })
+    };
+    Ok((page, versions))
 }
 
 async fn of_version(
     metadata: &dyn MetadataClient,
     bucket: BucketId,
     listed: ListedVersion,
-) -> MetadataResult<Vec<BlobPlace>> {
+) -> MetadataResult<Option<(Vec<BlobPlace>, Keyed)>> {
     let (key, stamp) = (listed.object.key, listed.object.stamp);
     let at = ObjectKey::new(bucket, key.clone());
     let Some(found) = metadata.object(&at, Some(stamp.into())).await? else {
         // Deleted since it was listed.
-        return Ok(Vec::new());
+        return Ok(None);
     };
     let blobs = blobs_of(metadata, bucket, &key, &found.record).await?;
-    let mut verified = found.record.residency().in_state(CopyState::Verified);
-    let on_tier = verified.next().is_some();
+    let on_tier = found
+        .record
+        .residency()
+        .in_state(CopyState::Verified)
+        .count()
+        > 0;
     let places = blobs.iter().filter_map(|blob| place(&key, blob));
-    Ok(places.map(|place| BlobPlace { on_tier, ..place }).collect())
+    let places = places.map(|place| BlobPlace { on_tier, ..place }).collect();
+    Ok(Some((places, (key, found.record))))
 }
 
 /// All local blobs of a version, including those that are stored in separate rows.

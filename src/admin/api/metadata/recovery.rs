@@ -13,6 +13,7 @@ use http::Method;
 use tokio::time::{Instant, timeout};
 
 use super::inventory::Inventory;
+use super::restore_check;
 use crate::api::buckets::catalog::bucket_id;
 use crate::api::buckets::extents;
 use crate::api::error::{AdminError, Reply};
@@ -40,7 +41,7 @@ pub(in crate::api) fn routes() -> Vec<Route> {
             .about("Lists the blobs that no record references (`meta restore status --newer`)."),
         post("/restore/finish", Write, finish).about("Ends recovery (`meta restore finish`)."),
         post("/buckets/{name}/gone", Write, gone)
-            .about("Lists the blobs that have lost stripes (`meta restore status --gone`)."),
+            .about("Lists the data that is lost (`meta restore status --gone`)."),
     ]
 }
 
@@ -67,7 +68,8 @@ async fn newer(cluster: Cluster, Json(request): Json<NewerRequest>) -> Reply<New
     ))
 }
 
-/// Lists a bucket's blobs that have lost stripes, unless a tier holds their version.
+/// Lists a bucket's blobs that have lost stripes, unless a tier holds their version, and the
+/// versions that depend on remote copies that are gone.
 async fn gone(
     Param(name): Param<String>,
     cluster: Cluster,
@@ -77,10 +79,14 @@ async fn gone(
     let inventory = inventory(&cluster).await?;
     let bucket = bucket_id(&inventory.view, &name)?;
     let page = async {
-        let mut referenced = extents::page(cluster.metadata.as_ref(), bucket, request).await?;
+        let (mut referenced, versions) = extents::page(&*cluster.metadata, bucket, request).await?;
         referenced.blobs.retain(|blob| !blob.on_tier);
+        let lost = restore_check::lost_copies(&cluster, &inventory, (bucket, &name), versions);
+        let (versions, unchecked) = lost.await.map_err(AdminError::unavailable)?;
         Ok(Json(GonePage {
             blobs: inventory.gone(&name, &referenced.blobs).await?,
+            versions,
+            unchecked,
             next: referenced.next,
         }))
     };

@@ -30,10 +30,11 @@ use serde::{Deserialize, Serialize};
 use self::copies::Copies;
 use super::inventory::Inventory;
 use super::recovery::{awaits_reports, inventory};
-use crate::api::buckets::extents::{blobs_of, place};
+use crate::api::buckets::extents::{Keyed, blobs_of, place};
 use crate::api::error::AdminError;
 use crate::api::extract::Cluster;
 use crate::api::routes::Admin;
+use crate::model::recovery::GoneVersion;
 use crate::versions::VersionWalk;
 
 /// The kind of the document that holds the [`Check`], as JSON.
@@ -75,8 +76,8 @@ impl Findings {
             let names: Vec<String> = self.names.iter().map(|one| format!("{one:?}")).collect();
             format!(
                 "the restore left {} unreadable, such as {}: `enfilade meta restore status --gone` \
-                 and `enfilade tier audit` list them; run `enfilade tier recover` for each tier, \
-                 and delete or upload again only what stays listed",
+                 lists them; run `enfilade tier recover` for each tier, and delete or upload again \
+                 only what stays listed",
                 counted(self.unreadable, "object version", "object versions"),
                 names.join(", ")
             )
@@ -270,7 +271,7 @@ async fn examine(
         let is_migrated = version.record.kind == VersionKind::Object && !version.record.is_local();
         if state != DataState::Readable || (is_migrated && copies.covers_migrated) {
             doubtful.push((version, is_migrated, state));
-            requests.push(copies.state(version));
+            requests.push(copies.state(&version.key, &version.record));
         }
     }
     let responses = stream::iter(requests).buffered(CONCURRENCY).boxed();
@@ -296,6 +297,45 @@ async fn examine(
         }
     }
     Ok(())
+}
+
+/// The versions that depend on remote copies which are gone, and the number of those whose remote
+/// did not respond.
+pub(super) async fn lost_copies(
+    cluster: &Cluster,
+    inventory: &Inventory,
+    (bucket, name): (BucketId, &str),
+    mut versions: Vec<Keyed>,
+) -> Result<(Vec<GoneVersion>, u64)> {
+    versions.retain(|(_, record)| {
+        !record.is_local() || (record.residency().in_state(CopyState::Verified)).count() > 0
+    });
+    let (mut lost, mut unchecked) = (Vec::new(), 0);
+    if versions.is_empty() {
+        return Ok((lost, unchecked));
+    }
+    let mut records: Vec<_> = versions.iter().map(|(key, it)| (&**key, it)).collect();
+    let mut states = probe(inventory, bucket, &records).await?.into_iter();
+    records.retain(|(_, record)| states.next() != Some(DataState::Readable) || !record.is_local());
+    let copies = Copies::open(cluster, true).await?;
+    let requests = Vec::from_iter(records.iter().map(|(key, it)| copies.state(key, it)));
+    let responses = stream::iter(requests).buffered(CONCURRENCY).boxed();
+    let responses: Vec<DataState> = responses.collect().await;
+    for ((key, record), state) in records.into_iter().zip(responses) {
+        match state {
+            DataState::Readable => {}
+            DataState::Unreachable => unchecked += 1,
+            DataState::Gone => lost.push(GoneVersion {
+                bucket: name.to_owned(),
+                key: key.to_owned(),
+                version_id: match record.null_version {
+                    true => "null".to_owned(),
+                    false => record.stamp.to_string(),
+                },
+            }),
+        }
+    }
+    Ok((lost, unchecked))
 }
 
 /// Takes the lost blobs out of a version that has a verified copy. `false` if it has changed.

@@ -75,14 +75,28 @@ pub struct NewerBlob {
     pub stored: u64,
 }
 
-/// A page of a bucket's blobs that have lost stripes.
+/// A page of a bucket's lost data.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 pub struct GonePage {
     /// May be empty even if more pages follow.
     pub blobs: Vec<GoneBlob>,
+    /// The versions whose remote copies are gone, and that have no readable local data.
+    #[serde(default)]
+    pub versions: Vec<GoneVersion>,
+    /// The number of versions that may be lost, but whose remote did not respond.
+    #[serde(default)]
+    pub unchecked: u64,
     /// The cursor of the next page; `null` on the last page.
     #[schema(value_type = Option<Object>)]
     pub next: Option<crate::model::extents::Cursor>,
+}
+
+/// A version whose remote copies are gone.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct GoneVersion {
+    pub bucket: String,
+    pub key: String,
+    pub version_id: String,
 }
 
 /// A referenced blob that cannot be read in full.

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use anyhow::Result;
+use enfilade_core::api::record::ObjectRecord;
 use enfilade_core::api::residency::{CopyState, RemoteCopy, RemoteId};
-use enfilade_core::api::work::ScannedVersion;
 use enfilade_core::env;
 use enfilade_gateway::remotes::{self, Remote, RemoteKind};
 use enfilade_gateway::tiering;
@@ -53,11 +53,11 @@ impl Copies {
     }
 
     /// The state of the best copy of a version; `Gone` if it has none.
-    pub(super) async fn state(&self, version: &ScannedVersion) -> DataState {
+    pub(super) async fn state(&self, key: &str, record: &ObjectRecord) -> DataState {
         let mut best = DataState::Gone;
-        for copy in &version.record.residency().copies {
+        for copy in &record.residency().copies {
             if copy.state != CopyState::Pending && best != DataState::Readable {
-                best = best.min(self.ask(&version.key, copy).await);
+                best = best.min(self.ask(key, copy).await);
             }
         }
         best
