@@ -6,6 +6,7 @@ use enfilade_core::api::moves::Reason;
 use enfilade_core::api::record::Layout;
 use enfilade_core::api::root::{LedgerRange, RootCommand};
 use enfilade_core::testing::until;
+use enfilade_placement::Epoch;
 
 use super::moves::{Written, assert_whole, begin, lose, seal_and_add, until_moved};
 use super::ward::{NODES, UNIT, Ward, profile, root};
@@ -13,6 +14,7 @@ use super::*;
 use crate::agent::verify::missing_logs::hear::OPEN_MAX;
 use crate::api::read::Completeness;
 use crate::api::shape::Shape;
+use crate::engine::MissingLog;
 
 impl Ward {
     /// Starts a member without a log and writes to it before the others can be asked: its new log
@@ -105,4 +107,37 @@ async fn what_a_lost_log_held_is_rebuilt_when_it_is_committed_late() {
         .await;
         ward.stop().await;
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn damaged_members_and_one_in_doubt_do_not_wait_for_each_other() {
+    let mut ward = Ward::new().await;
+    let written = ward.doubt(2).await;
+    for number in 1..=NODES {
+        ward.nodes.remove(EnclosureId::new(number));
+    }
+    for member in [0, 3] {
+        let station = &ward.stations[&(u32::from(member) + 1)];
+        station.agent.context.stop.cancel();
+        station.drive.take_away(&ward.key(member).file());
+        ward.restart(member).await;
+        let (engine, log) = (ward.engine(member), MissingLog::unknown(ward.key(member)));
+        assert!(engine.lose(log, Epoch::default()).await.unwrap());
+    }
+    let knows = || [0, 2, 3].map(|member| ward.knows(member));
+    let (part, in_doubt) = (Completeness::Part, Completeness::InDoubt);
+    assert_eq!(knows(), [part, in_doubt, part]);
+    for station in ward.stations.values() {
+        ward.nodes.insert(&station.node);
+    }
+    until("all are complete", || async {
+        knows() == [Completeness::All; 3] && ward.ledger().await.is_empty()
+    })
+    .await;
+    let (blob, members) = &written[0];
+    for member in [0, 3] {
+        let read = ward.read(member, blob.id, 0).await;
+        assert_eq!(read.as_ref(), Ok(&members[usize::from(member)][0]));
+    }
+    ward.stop().await;
 }

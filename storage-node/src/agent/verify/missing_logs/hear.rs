@@ -236,16 +236,18 @@ fn is_enough(profile: Profile, member: usize, heard: &PeerInventory) -> bool {
         || all.len() >= profile.m() && know_all(profile, member, &all)
 }
 
-/// Whether every other member responded, except at most m failed ones. Small blobs shared only with
-/// those can never be listed, and the failed members cannot be rebuilt while this shard is in
-/// doubt.
+/// Whether every other member responded in full, except at most m failed or damaged ones. Small
+/// blobs shared only with those can never be listed, and they cannot be rebuilt while this shard is
+/// in doubt.
 fn is_all_that_is_left(
     profile: Profile,
     heard: &PeerInventory,
     given_up: &BTreeSet<usize>,
 ) -> bool {
-    let others = &heard.at_least(Completeness::InDoubt) | given_up;
-    given_up.len() <= profile.m() && others.len() + 1 == profile.width()
+    let responded = heard.at_least(Completeness::Part);
+    let damaged = &responded - &heard.at_least(Completeness::InDoubt);
+    (&damaged | given_up).len() <= profile.m()
+        && (&responded | given_up).len() + 1 == profile.width()
 }
 
 /// Whether one of the non-adjacent runs in `held` contains the given run.
@@ -287,6 +289,19 @@ mod tests {
             !is_all_that_is_left(profile, &heard, &[0, 3, 4].into()),
             "more than m"
         );
+    }
+
+    #[test]
+    fn damaged_members_count_among_the_m_that_are_not_waited_for() {
+        let is_left = |(k, m), complete: &[usize], damaged: &[usize], given_up: &[usize]| {
+            let heard = PeerInventory::of(complete, Completeness::Part, damaged);
+            let given_up = given_up.iter().copied().collect();
+            is_all_that_is_left(Profile::new(k, m).unwrap(), &heard, &given_up)
+        };
+        assert!(is_left((1, 1), &[], &[1], &[]));
+        assert!(is_left((4, 2), &[1, 2, 3], &[0], &[4]));
+        assert!(!is_left((4, 2), &[1, 2, 3], &[0], &[]), "4 may come back");
+        assert!(!is_left((4, 2), &[1, 2], &[0, 3], &[4]), "more than m");
     }
 
     #[test]
