@@ -12,16 +12,22 @@ use super::*;
 async fn leave_behind(ward: &Ward, lacks: Vec<LedgerRange>) {
     ward.stations[&SPARE].agent.context.stop.cancel();
     let intent = begin(ward, 1, Reason::Drain).await;
-    let flip = Flip {
-        intent: intent.id,
-        volume: intent.volume,
-        epoch: ward.volume.epoch,
-        member: 1,
-        bytes: 1,
-        lacks,
-        suspects: 0,
-    };
-    root(&ward.metadata, RootCommand::FlipMember(flip)).await;
+    // The old node may report a fault at any moment, and a flip must account for each.
+    until("the member is flipped", || async {
+        let view = ward.metadata.watch(0, Duration::ZERO).await.unwrap();
+        let flip = RootCommand::FlipMember(Flip {
+            intent: intent.id,
+            volume: intent.volume,
+            epoch: ward.volume.epoch,
+            member: 1,
+            bytes: 1,
+            lacks: lacks.clone(),
+            suspects: view.moves.intents[0].suspects.len().try_into().unwrap(),
+        });
+        let request = RequestId::new(rand::random());
+        ward.metadata.root(request, flip).await.unwrap()
+    })
+    .await;
     root(&ward.metadata, RootCommand::EndMoves(vec![intent.id])).await;
     let ended = ward.metadata.watch(0, Duration::ZERO).await.unwrap();
     until("its node knows", || async {
@@ -60,12 +66,16 @@ async fn the_source_of_a_move_is_dropped_although_its_volume_is_reopened() {
 
 #[tokio::test(start_paused = true)]
 async fn a_shard_that_was_left_behind_closes_the_entry_of_a_dead_blob_that_only_it_holds() {
-    for is_corrupt in [false, true] {
+    for (is_corrupt, is_reported) in [(false, false), (true, false), (true, true)] {
         let (ward, _) = sealed().await;
         let old = ward.engine(1);
         let dead = append_dead(&ward, 1, ward.volume.epoch).await;
         if is_corrupt {
             old.enter_wrong(ward.key(1), dead, &[0]).await.unwrap();
+        }
+        if is_reported {
+            let row = ward.row(1, LedgerRange::stripes(dead, 0..=0));
+            root(&ward.metadata, RootCommand::ReportFaults(vec![row])).await;
         }
         leave_behind(&ward, vec![LedgerRange::stripes(dead, 0..=0)]).await;
         ward.until_clear().await;
