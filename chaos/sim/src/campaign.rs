@@ -85,7 +85,8 @@ fn child(seed: u64, bug: Option<&str>) -> Result<(Report, TempDir)> {
         .tempdir_in("/dev/shm")
         .or_else(|_| builder.tempdir());
     let folder = folder.context("cannot create the folder of a seed")?;
-    let mut command = Command::new(std::env::current_exe()?);
+    // Not the program's path, which a build may replace in the middle of a long run.
+    let mut command = Command::new("/proc/self/exe");
     command.args(["child", &seed.to_string()]).args(bug);
     command.env_clear().env("GLIBC_TUNABLES", ALLOCATOR);
     let output = command.current_dir(folder.path()).output();
