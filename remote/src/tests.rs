@@ -178,6 +178,31 @@ async fn a_silent_server_times_out() {
 }
 
 #[tokio::test]
+async fn a_request_that_times_out_is_sent_again() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let (_, bucket) = clients(&format!("http://{}", listener.local_addr().unwrap()));
+    let receive = async || {
+        let (mut socket, _) = listener.accept().await.unwrap();
+        assert!(socket.read(&mut [0; 4096]).await.unwrap() > 0);
+        socket
+    };
+    let serve = async {
+        let _ignored = receive().await;
+        tokio::time::pause();
+        tokio::time::advance(crate::transport::TIMEOUT).await;
+        tokio::time::resume();
+        let mut second = receive().await;
+        let head = b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n";
+        second.write_all(head).await.unwrap();
+        std::future::pending::<()>().await;
+    };
+    tokio::select! {
+        result = bucket.head("a", None) => drop(result.unwrap()),
+        () = serve => {}
+    }
+}
+
+#[tokio::test]
 async fn a_body_that_stalls_times_out() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let (_, bucket) = clients(&format!("http://{}", listener.local_addr().unwrap()));

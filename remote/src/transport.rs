@@ -50,7 +50,8 @@ pub(crate) fn retry_config() -> RetryConfig {
             base: 3.0,
         },
         max_retries: 3,
-        retry_timeout: Duration::from_secs(10),
+        // Long enough for a second attempt after a timeout, but not for a third.
+        retry_timeout: TIMEOUT + CONNECT_TIMEOUT,
     }
 }
 
