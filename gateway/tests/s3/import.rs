@@ -10,7 +10,7 @@ use enfilade_core::api::work::JobId;
 use enfilade_core::client::documents::DocumentCache;
 use enfilade_core::env::Env;
 use enfilade_gateway::import::{self, ImportOptions};
-use enfilade_gateway::jobs::{self, JobError, JobReport, JobSpec, JobState};
+use enfilade_gateway::jobs::{self, JobError, JobReport, JobSpec, JobState, MoveAction};
 use enfilade_gateway::kms::KEY_KIND;
 
 use crate::encryption::fixture::{FRAME, Mode, SSE, noise};
@@ -204,6 +204,49 @@ async fn a_changed_source_gives_503_and_unreadable_keys_can_be_skipped() {
     assert_eq!((job.state, job.skipped), (JobState::Done, 1));
     assert_eq!(sites.new.get("/new/changed").await.text(), "CHANGED");
     sites.new.get("/new/secret").await.refused(404, "NoSuchKey");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_copy_passes_a_refused_object_but_waits_for_refused_credentials() {
+    let sites = Sites::start("s3://old", false).await;
+    for key in ["first", "second", "secret"] {
+        sites.old.put(&format!("/old/{key}"), key).await.expect(200);
+    }
+    sites.allow_reads_except("secret").await;
+    assert_eq!(sites.list(false).await.state, JobState::Failed);
+    let here = &sites.here;
+    let copy = JobSpec::Move {
+        bucket: here.gateway.view().root().buckets["new"].id,
+        prefix: String::new(),
+        condition: None,
+        action: MoveAction::Recall,
+        tier: Some(SOURCE),
+        drop_remote: false,
+        dry_run: false,
+    };
+    let nothing = r#"{"Version":"2012-10-17","Statement":[
+        {"Effect":"Deny","Action":"s3:*","Resource":"*"}]}"#;
+    sites.there.user("reader", Some(nothing)).await;
+    let id = jobs::submit(&*here.metadata, &Env::real(), copy.clone()).await;
+    let id = id.unwrap();
+    assert_eq!(
+        here.job_until(id, |job| job.error.is_some()).await.failed,
+        0
+    );
+
+    sites.allow_reads_except("first").await;
+    let has_ended = |job: &JobReport| {
+        here.metadata.advance(Duration::from_millis(100));
+        job.state.has_ended()
+    };
+    let job = here.job_until(id, has_ended).await;
+    assert_eq!((job.objects, job.failed), (1, 1));
+    assert!(job.notes[0].contains("refuses this object"), "{job:?}");
+    sites.new.get("/new/first").await.expect(503);
+
+    sites.allow_reads_except("none").await;
+    let job = here.job(copy).await;
+    assert_eq!((job.objects, job.failed), (1, 0));
 }
 
 #[tokio::test(start_paused = true)]

@@ -19,7 +19,7 @@ use crate::store::Store;
 /// Reads a range of a version's stored bytes from its original.
 ///
 /// # Errors
-/// `Damaged` when the original was changed or deleted.
+/// `Damaged` when the original was changed or deleted, or the source refuses it alone.
 pub(crate) async fn read_source(
     store: &Store,
     at: &ObjectKey,
@@ -55,7 +55,16 @@ async fn read_original(
         let client = remotes.bucket(remote).await.map_err(unavailable)?;
         let version = Some(copy.name.as_str()).filter(|name| !name.is_empty());
         let get = client.get(&at.key, version, Some(range.clone()), Some(&record.etag));
-        let (headers, body) = get.await.map_err(classify)?;
+        let (headers, body) = match get.await {
+            // The credentials work, so waiting would not help, and would hold up the other objects.
+            Err(error @ RemoteError::Denied(_)) if client.probe().await.is_ok() => {
+                return Err(TierError::Damaged(format!(
+                    "the source of the import refuses this object: {error}; make it readable \
+                     there, and run `enfilade tier recall`"
+                )));
+            }
+            response => response.map_err(classify)?,
+        };
         let is_whole = range == (0..record.len);
         let md5 = md5_of(&record.etag, &headers).filter(|_| is_whole);
         let mut checked = CheckedBody {
