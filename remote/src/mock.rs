@@ -65,11 +65,22 @@ impl MockServer {
         bucket: &str,
         is_valid: impl Fn(&str) -> bool + Send + Sync + 'static,
     ) -> Self {
+        Self::bucket(bucket, move |request| {
+            let token = header(request, "authorization").trim_start_matches("Bearer ");
+            (!is_valid(token)).then(|| error(401, "AuthenticationRequired"))
+        })
+        .await
+    }
+
+    /// Serves one bucket to a tier on S3 or Google, except where `intercept` responds.
+    pub async fn bucket(
+        bucket: &str,
+        intercept: impl Fn(&Request<Bytes>) -> Option<Response<Bytes>> + Send + Sync + 'static,
+    ) -> Self {
         let (root, objects) = (format!("/{bucket}"), Mutex::new(BTreeMap::new()));
         Self::start(move |request| {
-            let token = header(&request, "authorization").trim_start_matches("Bearer ");
-            if !is_valid(token) {
-                return error(401, "AuthenticationRequired");
+            if let Some(response) = intercept(&request) {
+                return response;
             }
             let path = decoded(request.uri().path());
             match path.strip_prefix(&root).map(|rest| rest.strip_prefix('/')) {

@@ -6,7 +6,6 @@
 
 use enfilade_formats::Limits as ChildLimits;
 use enfilade_gateway::select::{QUERY_MEMORY, queries_max};
-use enfilade_gateway::tiering::UPLOAD_MEMORY;
 use enfilade_placement::units::ByteSize;
 use enfilade_storage_node::drive::{READ_AHEAD_MEMORY, READ_RINGS, WRITE_MEMORY};
 use enfilade_storage_node::engine::RECENT_MEMORY;
@@ -201,7 +200,16 @@ fn gateway_parts(limits: &Limits, clients: u64) -> Vec<Part> {
             path.framing_memory(),
             "write_budget / 2, at least 256 MiB",
         ),
-        part("uploads to tiers", UPLOAD_MEMORY as u64, "fixed"),
+        part(
+            "uploads to tiers",
+            path.tier_write_memory(),
+            "write_budget / 4, at least 68 MiB",
+        ),
+        part(
+            "reads from tiers",
+            path.tier_read_memory(),
+            "read_budget / 4",
+        ),
         part("bodies being read", path.read_budget, "read_budget"),
         part(
             "responses being sent",

@@ -6,6 +6,7 @@
 //! another gateway repeats everything since the last saved cursor. The jobs of extraction are the
 //! exception: only the runners of nodes claim them.
 
+mod backoff;
 mod catalog;
 mod drain;
 mod error;
@@ -31,6 +32,7 @@ use enfilade_core::api::work::Queue;
 use enfilade_placement::BucketId;
 use futures::future::BoxFuture;
 
+pub(crate) use self::backoff::Backoff;
 pub(crate) use self::catalog::replace;
 pub use self::catalog::{
     Control, JobState, control, submit, submit_with, submitted_name, supersede, unfinished,

@@ -21,7 +21,7 @@ const TEXT_MAX: usize = 350;
 pub(super) const CHECKPOINT_MAX: usize = 8 << 10;
 
 /// The delay after a task's first failure. It doubles with each failure without progress.
-const BACKOFF_MIN: Duration = Duration::from_millis(500);
+pub(super) const BACKOFF_MIN: Duration = Duration::from_millis(500);
 
 /// The longest delay between the attempts of a task.
 pub(super) const BACKOFF_MAX: Duration = Duration::from_secs(30);

@@ -6,6 +6,9 @@ use enfilade_placement::Profile;
 
 use crate::path::{SEALING_MEMORY, SHARED_CHUNKS, SLOW_UPLOAD_MEMORY};
 
+/// The least memory for uploads to tiers: four chunks, and room for small objects.
+pub(crate) const TIER_MEMORY: u64 = 68 << 20;
+
 /// Settings of the data path.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PathSettings {
@@ -103,6 +106,16 @@ impl PathSettings {
     /// The memory of compressed or encrypted uploads before the write budget covers them.
     pub fn framing_memory(&self) -> u64 {
         SEALING_MEMORY.max(self.write_budget / 2)
+    }
+
+    /// The memory, in addition to the write budget, of the chunks that are written to tiers.
+    pub fn tier_write_memory(&self) -> u64 {
+        TIER_MEMORY.max(self.write_budget / 4)
+    }
+
+    /// The memory, in addition to the read budget, of the chunks that are read ahead from tiers.
+    pub const fn tier_read_memory(&self) -> u64 {
+        self.read_budget / 4
     }
 
     /// How long an upload waits in a queue that does not advance, behind slow uploads. The default

@@ -61,7 +61,7 @@ pub(crate) struct Store {
     pub(crate) configs: Arc<ConfigCache>,
     /// The clients of tiers, remote buckets and webhooks.
     pub(crate) remotes: Arc<Remotes>,
-    /// The memory budget of uploads to tiers, and the bucket descriptions that they have seen.
+    /// The memory budgets of transfers with tiers, and the bucket descriptions seen there.
     pub(crate) transfers: Arc<Transfers>,
     /// The limits and shares of tenants.
     pub(crate) qos: Arc<Qos>,

@@ -2,6 +2,7 @@
 
 mod conflicts;
 mod foreign;
+mod outages;
 mod tags;
 
 use std::time::Duration;

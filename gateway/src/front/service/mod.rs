@@ -41,6 +41,7 @@ use crate::store::kms::Kms;
 use crate::store::qos::Qos;
 use crate::store::quota::Enforcer;
 use crate::store::remotes::Remotes;
+use crate::store::tier::transfers::Transfers;
 use crate::tasks::registry;
 pub(crate) use alive::LateStatus;
 use layer::Layer;
@@ -168,6 +169,7 @@ impl Gateway {
         let metrics = Metrics::new(registry)?;
         let view = View::start(settings.view, env.clone(), Arc::clone(&metadata));
         let selects = Arc::new(Selects::new(&settings.path, registry)?);
+        let transfers = Arc::new(Transfers::new(&settings.path));
         let path = DataPath::new(
             settings.path,
             env.clone(),
@@ -196,7 +198,7 @@ impl Gateway {
             identities: Arc::new(identities),
             configs: Arc::default(),
             remotes,
-            transfers: Arc::default(),
+            transfers,
             quotas: Arc::new(Enforcer::new(registry)?),
         };
         let backend = Backend {

@@ -151,6 +151,12 @@ impl Remotes {
         self.with_entries(|entries| entries.values().filter_map(fault).collect())
     }
 
+    /// Whether the last operation on a remote failed.
+    pub(crate) fn is_failing(&self, id: RemoteId) -> bool {
+        self.cached(id)
+            .is_some_and(|entry| entry.fault.lock().is_some())
+    }
+
     /// Looks up a remote in the cached documents.
     pub(crate) fn get(&self, id: RemoteId) -> Option<Arc<Remote>> {
         self.cached(id).map(|entry| Arc::clone(&entry.remote))

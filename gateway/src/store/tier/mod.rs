@@ -1,5 +1,6 @@
 //! The copies of versions on tiers and in adopted buckets: their format, and reads from them.
 
+mod ahead;
 pub(crate) mod format;
 pub(crate) mod lift;
 pub(crate) mod read;

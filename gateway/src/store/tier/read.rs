@@ -1,8 +1,9 @@
 //! Reads the stored bytes of a version from its blobs or from any of its remote copies.
 //!
-//! A block from a tier is verified before any of its bytes is returned. A reader holds one block.
+//! A block from a tier is verified before any of its bytes is returned.
 
 use std::ops::Range;
+use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use enfilade_core::api::key::ObjectKey;
@@ -14,8 +15,8 @@ use futures::stream::{self, BoxStream};
 use futures::{StreamExt, TryStreamExt};
 
 use super::format::{self, BLOCK_LEN, CHUNK_LEN, CRC_LEN, Component};
-use super::name_of;
 use super::source::read_source;
+use super::{ahead, name_of};
 use crate::path::types::{ReadError, ReadStream, TierError};
 use crate::store::Store;
 
@@ -45,7 +46,7 @@ pub(crate) async fn read_stored(
         store: store.clone(),
         at: at.clone(),
         range: range.start..range.end.min(found.record.stored_len()),
-        untried: locations(&found.record),
+        untried: locations(store, &found.record),
         found,
         current: None,
         begun: false,
@@ -68,11 +69,17 @@ enum Location {
 }
 
 /// The places that hold a version's bytes, with the most promising last.
-fn locations(record: &ObjectRecord) -> Vec<Location> {
+fn locations(store: &Store, record: &ObjectRecord) -> Vec<Location> {
     let copies = &record.residency().copies;
-    [CopyState::Damaged, CopyState::Source, CopyState::Verified]
+    let mut copies: Vec<_> = [CopyState::Damaged, CopyState::Source, CopyState::Verified]
         .into_iter()
         .flat_map(|state| copies.iter().rev().filter(move |copy| copy.state == state))
+        .collect();
+    copies.sort_by_cached_key(|copy| {
+        copy.state != CopyState::Damaged && !store.remotes.is_failing(copy.remote)
+    });
+    copies
+        .into_iter()
         .map(|copy| Location::Remote(copy.clone()))
         .chain(record.is_local().then_some(Location::Local))
         .collect()
@@ -145,7 +152,7 @@ impl VersionReader {
         if !moved || self.reloads == RELOADS_MAX {
             return false;
         }
-        (self.untried, self.reloads) = (locations(new), self.reloads + 1);
+        (self.untried, self.reloads) = (locations(&self.store, new), self.reloads + 1);
         self.found = found;
         true
     }
@@ -181,9 +188,12 @@ pub(crate) async fn read_copy(
     let tier_store = store.remotes.tier(copy.remote).await;
     let tier_store = tier_store.map_err(|error| TierError::Unavailable(error.to_string()));
     let tier_store = tier_store.map_err(|error| report(store, copy.remote, at, error))?;
-    let blocks = BlockReader::new(tier_store, &copy.name, record.stored_len(), range);
+    let (name, len) = (copy.name.clone(), record.stored_len());
+    let open = move |range| BlockReader::new(tier_store.clone(), &name, len, range).into_stream();
+    let budget = Arc::clone(&store.transfers.ahead);
+    let blocks = ahead::read(range.start..range.end.min(len), budget, open);
     let (store, tier, at) = (store.clone(), copy.remote, at.clone());
-    let mut blocks = blocks.into_stream().map(move |block| {
+    let mut blocks = blocks.map(move |block| {
         let block = block.map_err(|error| report(&store, tier, &at, error))?;
         let read = &store.path.metrics().tier_read_bytes;
         read.inc_by(block.len() as u64);

@@ -1,4 +1,4 @@
-//! The state that the uploads of a gateway to tiers share.
+//! The state that the transfers of a gateway to and from tiers share.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -9,20 +9,29 @@ use enfilade_placement::BucketId;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
-/// Bytes that the uploads of a gateway may buffer: four chunks, and room for small objects.
-pub const UPLOAD_MEMORY: usize = 68 << 20;
+use crate::path::settings::{PathSettings, TIER_MEMORY};
+
+/// The lowest value of [`PathSettings::tier_write_memory`].
+pub const UPLOAD_MEMORY: usize = TIER_MEMORY as usize;
+
+/// The most chunks of one copy that are in transit. At 90 MB/s each, they fill a link of 25 Gb/s.
+pub(crate) const STREAMS_MAX: usize = 32;
 
 /// The state that the transfers of a gateway share.
 pub(crate) struct Transfers {
-    /// Bytes of [`UPLOAD_MEMORY`].
+    /// Bytes for uploads.
     pub(crate) budget: Arc<Semaphore>,
+    /// Bytes for chunks that are read ahead. Nothing waits for them, since slow clients hold them.
+    pub(crate) ahead: Arc<Semaphore>,
     pub(crate) descriptions: Descriptions,
 }
 
-impl Default for Transfers {
-    fn default() -> Self {
+impl Transfers {
+    pub(crate) fn new(settings: &PathSettings) -> Self {
+        let budget = |bytes| Semaphore::new(usize::try_from(bytes).unwrap_or(UPLOAD_MEMORY));
         Self {
-            budget: Arc::new(Semaphore::new(UPLOAD_MEMORY)),
+            budget: Arc::new(budget(settings.tier_write_memory())),
+            ahead: Arc::new(budget(settings.tier_read_memory())),
             descriptions: Descriptions::default(),
         }
     }

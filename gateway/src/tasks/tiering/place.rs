@@ -7,6 +7,7 @@ use enfilade_core::api::command::{KeyOp, Outcome, Refusal};
 use enfilade_core::api::extension::{Amendment, Extension, NewContent};
 use enfilade_core::api::key::ObjectKey;
 use enfilade_core::api::level::Level;
+use enfilade_core::api::query::FetchedObject;
 use enfilade_core::api::record::{ObjectRecord, VersionKind};
 use enfilade_core::api::residency::{CopyState, RemoteCopy, RemoteId, Restore};
 use enfilade_core::api::root::Bucket;
@@ -94,7 +95,8 @@ pub(super) const REQUIRED_LOCALLY: &str = "a pin or a tiering rule keeps the dat
 
 #[derive(Debug, PartialEq, Eq)]
 enum Step {
-    Upload(RemoteId),
+    /// Writes a copy to any of these tiers, which all lack one.
+    Upload(Vec<RemoteId>),
     DropLocal(RemoteId),
     Recall(Option<u64>),
     /// Changes how long local data stays.
@@ -111,6 +113,7 @@ pub(super) fn migrates(record: &ObjectRecord, class: RemoteId) -> bool {
 fn next_step(record: &ObjectRecord, goal: &Goal, required: &Requirement) -> Step {
     let residency = record.residency();
     let lacks = |tier: &RemoteId| copy_in(record, *tier, CopyState::Verified).is_none();
+    let mut needed = goal.copies.clone();
     let step = match goal.local {
         // First, so that further copies are made from local data.
         Local::Recall { until_ms } if !record.is_local() => return Step::Recall(until_ms),
@@ -121,20 +124,19 @@ fn next_step(record: &ObjectRecord, goal: &Goal, required: &Requirement) -> Step
             }
         }
         Local::Drop { class } if !required.local => {
-            let mut needed = required.copies.iter().copied().chain([class]);
-            match needed.find(lacks) {
-                Some(tier) => Step::Upload(tier),
-                None if migrates(record, class) => Step::DropLocal(class),
-                None => Step::Done,
+            needed.extend(required.copies.iter().copied().chain([class]));
+            match migrates(record, class) {
+                true => Step::DropLocal(class),
+                false => Step::Done,
             }
         }
         _ => Step::Done,
     };
-    goal.copies
-        .iter()
-        .copied()
-        .find(lacks)
-        .map_or(step, Step::Upload)
+    needed.retain(lacks);
+    match needed.is_empty() {
+        true => step,
+        false => Step::Upload(needed),
+    }
 }
 
 /// Brings a version to the goal, as far as the bucket's rules and the safeguards allow: pinned or
@@ -179,6 +181,18 @@ pub(crate) async fn drop_copies(
     Version::new(task, bucket, key, stamp)
         .drop_copies(select)
         .await
+}
+
+/// What one placement has learnt about its tiers.
+#[derive(Default)]
+struct Visits {
+    /// The tiers whose copies it has read in full.
+    checked: Vec<RemoteId>,
+    /// The tiers to which it could not write, and the first cause.
+    failed: Vec<RemoteId>,
+    failure: Option<JobError>,
+    /// The reason why it has given up a read-only tier.
+    barred: Option<String>,
 }
 
 /// A version that a task works on.
@@ -228,9 +242,9 @@ impl<'a> Version<'a> {
     /// version since keeps its local data.
     async fn place(&self, goal: &Goal, restore: Option<Restore>) -> Result<PlaceOutcome, JobError> {
         let store = self.task.store();
-        // The tiers whose copies this call has read in full, and the tier that the version left.
-        let (mut checked, mut left, mut changed) = (Vec::new(), None, false);
-        let (mut goal, mut expiries, mut barred) = (goal.clone(), None, None);
+        // `left` is the tier that the version has left.
+        let (mut visits, mut left, mut changed) = (Visits::default(), None, false);
+        let (mut goal, mut expiries) = (goal.clone(), None);
         for _ in 0..STEPS_MAX {
             let Some((found, _)) = fetch(store, &self.at, self.stamp).await? else {
                 return Ok(PlaceOutcome::Unchanged);
@@ -245,24 +259,15 @@ impl<'a> Version<'a> {
             };
             required.local |= kept.is_some();
             changed |= match next_step(record, &goal, &required) {
-                Step::Upload(tier) => {
-                    if let Some(reason) = rules::read_only(store, tier) {
-                        goal.forgo(tier);
-                        barred = Some(reason);
-                        continue;
-                    }
-                    let written = upload(self, found, tier).await?;
-                    checked.extend(written.then_some(tier));
-                    written
-                }
+                Step::Upload(tiers) => self.copy(found, tiers, &mut goal, &mut visits).await?,
                 Step::DropLocal(_)
                     if record.is_local() && record.residency().restore != restore =>
                 {
                     return Ok(PlaceOutcome::Kept("restored meanwhile".to_owned()));
                 }
-                Step::DropLocal(class) if !checked.contains(&class) => {
+                Step::DropLocal(class) if !visits.checked.contains(&class) => {
                     let intact = self.check_copy(record, class).await?;
-                    checked.extend(intact.then_some(class));
+                    visits.checked.extend(intact.then_some(class));
                     false
                 }
                 Step::DropLocal(class) => {
@@ -284,7 +289,7 @@ impl<'a> Version<'a> {
                     let mut copies = record.residency().copies.iter();
                     let any = copies.any(|copy| superseded(record, copy));
                     changed |= any && self.drop_copies(superseded).await?;
-                    return Ok(match barred.or(kept) {
+                    return Ok(match visits.barred.or(kept) {
                         Some(reason) => PlaceOutcome::Kept(reason),
                         None if changed => PlaceOutcome::Changed,
                         None => PlaceOutcome::Unchanged,
@@ -293,6 +298,41 @@ impl<'a> Version<'a> {
             };
         }
         Err(contended(&self.at.key))
+    }
+
+    /// Tries to write a copy to the most promising of `tiers`, and returns whether it did. A tier
+    /// that fails ends the placement only after the others have been tried.
+    async fn copy(
+        &self,
+        found: FetchedObject,
+        mut tiers: Vec<RemoteId>,
+        goal: &mut Goal,
+        visits: &mut Visits,
+    ) -> Result<bool, JobError> {
+        let store = self.task.store();
+        tiers.retain(|tier| !visits.failed.contains(tier));
+        tiers.sort_by_key(|tier| store.remotes.is_failing(*tier));
+        let Some(&tier) = tiers.first() else {
+            let failure = visits.failure.take();
+            return Err(failure.unwrap_or_else(|| contended(&self.at.key)));
+        };
+        if let Some(reason) = rules::read_only(store, tier) {
+            goal.forgo(tier);
+            visits.barred = Some(reason);
+            return Ok(false);
+        }
+        match upload(self, found, tier).await {
+            Ok(written) => {
+                visits.checked.extend(written.then_some(tier));
+                Ok(written)
+            }
+            Err(error @ JobError::Retry(_)) if tiers.iter().any(|other| *other != tier) => {
+                visits.failed.push(tier);
+                visits.failure.get_or_insert(error);
+                Ok(false)
+            }
+            Err(error) => Err(error),
+        }
     }
 
     /// Asks the safeguards about the very `record` that the next step amends, so that a later lock

@@ -1,6 +1,7 @@
 //! Writes a copy of a version to a tier: intent, chunks, manifest, confirmation.
 
-use std::sync::Arc;
+mod chunks;
+
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -10,21 +11,16 @@ use enfilade_core::api::record::ObjectRecord;
 use enfilade_core::api::residency::{CopyState, RemoteCopy, RemoteId};
 use enfilade_remote::{RemoteError, TierStore};
 use futures::TryStreamExt;
-use tokio::sync::OwnedSemaphorePermit;
-use tokio::task::JoinSet;
 
 use super::manifest::Manifest;
 use super::place::Version;
 use super::{contended, copy_in, describe_bucket};
-use crate::jobs::{JobError, TaskContext};
-use crate::path::types::{ReadStream, TierError};
+use crate::jobs::{Backoff, JobError, TaskContext};
+use crate::path::types::TierError;
 use crate::store::AMENDMENTS_MAX;
-use crate::store::tier::format::{self, ChunkEncoder, Component, CopyName, Trailer};
+use crate::store::tier::format::{self, CopyName};
 use crate::store::tier::name_of;
 use crate::store::tier::read::read_stored;
-
-/// Chunks of one copy that are written or read back at the same time.
-const CHUNKS_IN_FLIGHT: usize = 4;
 
 /// Writes of one object before the tier is considered faulty.
 const ATTEMPTS: u32 = 4;
@@ -205,95 +201,7 @@ struct Upload<'a> {
     len: u64,
 }
 
-/// The source of an upload, and the bytes of its last piece that belong to the next chunk.
-struct Source {
-    bytes: ReadStream,
-    rest: Bytes,
-}
-
 impl Upload<'_> {
-    /// Writes and verifies all chunks. `false` if the intent was condemned meanwhile.
-    async fn write_chunks(&self, bytes: ReadStream) -> Result<bool, JobError> {
-        self.check_owner().await?;
-        let mut source = Source {
-            bytes,
-            rest: Bytes::new(),
-        };
-        // Separate tasks, so that requests are signed on all cores.
-        let (mut puts, mut is_pending) = (JoinSet::new(), true);
-        for index in 0..format::chunk_count(self.len) {
-            if puts.len() == CHUNKS_IN_FLIGHT {
-                self.await_put(&mut puts).await?;
-            }
-            if index > 0 && self.pending().await?.is_none() {
-                is_pending = false;
-                break;
-            }
-            let (chunk, lease) = self.encode(&mut source, index).await?;
-            let (tier_store, object) = (
-                self.tier_store.clone(),
-                Component::Chunk(index).object(&self.name),
-            );
-            puts.spawn(async move {
-                let (_lease, len) = (lease, chunk.len() as u64);
-                put_verified(&tier_store, &object, chunk)
-                    .await
-                    .map(|()| len)
-            });
-        }
-        drop(source);
-        while !puts.is_empty() {
-            self.await_put(&mut puts).await?;
-        }
-        Ok(is_pending)
-    }
-
-    /// Waits until one more chunk is written and verified.
-    async fn await_put(&self, puts: &mut JoinSet<Result<u64, TierError>>) -> Result<(), JobError> {
-        if let Some(result) = puts.join_next().await {
-            let result = result.map_err(|error| JobError::Retry(error.to_string()))?;
-            let len = result.map_err(|error| write_failed(self.version, self.tier, &error))?;
-            let metrics = self.version.task.store().path.metrics();
-            metrics.tier_written_bytes.inc_by(len);
-        }
-        Ok(())
-    }
-
-    /// Reads the next chunk into a buffer under the budget.
-    async fn encode(
-        &self,
-        source: &mut Source,
-        index: u64,
-    ) -> Result<(Bytes, OwnedSemaphorePermit), JobError> {
-        let version = self.version;
-        let size = format::chunk_object_len(self.len, index, &version.at.key);
-        version.task.pace(size).await;
-        let budget = Arc::clone(&version.task.store().transfers.budget);
-        let lease = budget.acquire_many_owned(u32::try_from(size).expect("about 16 MiB"));
-        let lease = lease.await.map_err(|_| JobError::Interrupted)?;
-        let wrong_length = || JobError::Failed("the data does not have its recorded length".into());
-        let mut encoder = ChunkEncoder::new(&self.name, self.len, index, &version.at.key);
-        encoder.fill(&mut source.rest);
-        while !encoder.is_full() {
-            let piece = source.bytes.try_next().await?;
-            source.rest = piece.ok_or_else(wrong_length)?;
-            encoder.fill(&mut source.rest);
-        }
-        if index + 1 == format::chunk_count(self.len) {
-            // The source may compare a checksum at its end.
-            let more = source.bytes.try_next().await?;
-            if more.is_some() || !source.rest.is_empty() {
-                return Err(wrong_length());
-            }
-        }
-        let trailer = Trailer {
-            bucket: version.at.bucket,
-            key: version.at.key.clone(),
-            stamp: version.stamp,
-        };
-        Ok((encoder.finish(&trailer), lease))
-    }
-
     /// Writes the manifest, and confirms the copy for the very record that the manifest describes.
     /// `false` if the intent was condemned.
     async fn confirm(&self, description: String) -> Result<bool, JobError> {
@@ -302,13 +210,10 @@ impl Upload<'_> {
             let Some((record, current)) = self.pending().await? else {
                 return Ok(false);
             };
-            self.check_owner().await?;
             let manifest = Manifest::of(description.clone(), key, &record, current, &self.name);
-            if written.as_ref() != Some(&manifest) {
-                let result = manifest.write(&self.tier_store).await;
-                result.map_err(|error| write_failed(self.version, self.tier, &error))?;
-                written = Some(manifest);
-            }
+            self.describe(Some(&manifest).filter(|new| written.as_ref() != Some(*new)))
+                .await?;
+            written = Some(manifest);
             let name = self.name.clone();
             let confirmation = Amendment::ConfirmCopy { name, current };
             if self.version.amend(&record, confirmation).await? {
@@ -316,6 +221,31 @@ impl Upload<'_> {
             }
         }
         Err(contended(key))
+    }
+
+    /// Checks that the cluster still owns the tier, and writes the manifest if there is a new one.
+    async fn describe(&self, manifest: Option<&Manifest>) -> Result<(), JobError> {
+        let (remotes, mut backoff) = (&self.version.task.store().remotes, Backoff::default());
+        loop {
+            let error = match (remotes.owned_tier(self.tier).await, manifest) {
+                (Err(error @ RemoteError::Unavailable(_)), _) => error.into(),
+                (Err(error), _) => return Err(error.into()),
+                (Ok(_), None) => return Ok(()),
+                (Ok(_), Some(manifest)) => match manifest.write(&self.tier_store).await {
+                    Ok(()) => return Ok(()),
+                    Err(error) => write_failed(self.version, self.tier, &error),
+                },
+            };
+            self.wait_out(&mut backoff, error).await?;
+        }
+    }
+
+    /// Pauses after a failure of the tier. A copy of one chunk has little to lose, so it fails.
+    async fn wait_out(&self, backoff: &mut Backoff, error: JobError) -> Result<(), JobError> {
+        match format::chunk_count(self.len) > 1 {
+            true => backoff.wait(self.version.task, error).await,
+            false => Err(error),
+        }
     }
 
     /// Deletes the objects of a condemned intent, because garbage collection may have passed before

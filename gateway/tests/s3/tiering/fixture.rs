@@ -10,8 +10,9 @@ use enfilade_core::api::record::ObjectRecord;
 use enfilade_core::api::residency::RemoteId;
 use enfilade_core::testing::until;
 use enfilade_gateway::jobs::{JobReport, JobSpec, JobState, MoveAction};
-use enfilade_gateway::remotes::{self, Remote};
+use enfilade_gateway::remotes::{self, Remote, RemoteKind};
 use enfilade_placement::BucketId;
+use enfilade_remote::{Credentials, Endpoint, Location, Marker};
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -58,6 +59,31 @@ impl Fixture {
                 .await;
         }
         fixture
+    }
+
+    /// Adds a tier on an S3 server.
+    pub(crate) async fn add_tier(
+        &self,
+        (id, name): (RemoteId, &str),
+        location: &str,
+        server: &str,
+        credentials: &Credentials,
+    ) {
+        let mut endpoint = Endpoint::from(location.parse::<Location>().unwrap());
+        endpoint.endpoint = Some(server.to_owned());
+        let mut tier = Remote::new(id, name, RemoteKind::Tier, endpoint);
+        let keyring = &self.cluster.keyring;
+        tier.set_credentials(keyring, credentials).unwrap();
+        tier.marker = id.0;
+        tier.owner = remotes::owner_of(&self.cluster.gateway.view().root());
+        let marker = Marker {
+            tier: tier.marker,
+            owner: tier.owner.clone(),
+        };
+        let store = tier.open_tier(keyring).unwrap();
+        store.set_marker(&marker).await.unwrap();
+        let body = String::from_utf8(tier.encode()).unwrap();
+        (self.cluster.put_document(remotes::DOCUMENT, name, body)).await;
     }
 
     pub(crate) fn root(&self, tier: RemoteId) -> PathBuf {

@@ -3,6 +3,7 @@
 mod audit;
 mod faults;
 pub(crate) mod fixture;
+mod outages;
 mod recover;
 mod safeguards;
 

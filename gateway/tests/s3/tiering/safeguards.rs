@@ -11,10 +11,10 @@ use enfilade_core::env::Env;
 use enfilade_core::testing::{Turn, until};
 use enfilade_gateway::jobs::MoveAction::{Migrate, Premigrate, Recall};
 use enfilade_gateway::jobs::{self, JobReport, JobSpec};
-use enfilade_gateway::remotes::{self, Remote, RemoteKind};
+use enfilade_gateway::remotes::{self, Remote};
 use enfilade_gateway::tiering::rules::{self, Allowance, Policy, Rule};
 use enfilade_placement::{EnclosureId, EnclosureState};
-use enfilade_remote::{Credentials, Endpoint, Location, Marker};
+use enfilade_remote::Credentials;
 use tokio::sync::Barrier;
 
 use super::fixture::{COLD, DEEP, Fixture, Options};
@@ -106,25 +106,12 @@ impl Fixture {
 
     /// Adds the bucket `cold` of another cluster as the tier `CLOUD`.
     async fn add_cloud(&self, peer: &Client) {
-        let mut endpoint = Endpoint::from("s3://cold".parse::<Location>().unwrap());
-        endpoint.endpoint = Some(format!("http://{}", peer.address));
-        let mut tier = Remote::new(CLOUD, "CLOUD", RemoteKind::Tier, endpoint);
-        let (keyring, signer) = (&self.cluster.keyring, &peer.signer);
         let credentials = Credentials::Keys {
-            access_key: signer.access_key.clone(),
-            secret_key: signer.secret_key.clone(),
+            access_key: peer.signer.access_key.clone(),
+            secret_key: peer.signer.secret_key.clone(),
         };
-        tier.set_credentials(keyring, &credentials).unwrap();
-        tier.marker = CLOUD.0;
-        tier.owner = remotes::owner_of(&self.cluster.gateway.view().root());
-        let marker = Marker {
-            tier: tier.marker,
-            owner: tier.owner.clone(),
-        };
-        let store = tier.open_tier(keyring).unwrap();
-        store.set_marker(&marker).await.unwrap();
-        let body = String::from_utf8(tier.encode()).unwrap();
-        (self.cluster.put_document(remotes::DOCUMENT, "CLOUD", body)).await;
+        let server = format!("http://{}", peer.address);
+        (self.add_tier((CLOUD, "CLOUD"), "s3://cold", &server, &credentials)).await;
     }
 }
 
