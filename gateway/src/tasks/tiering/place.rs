@@ -183,7 +183,7 @@ pub(crate) async fn drop_copies(
         .await
 }
 
-/// What one placement has learnt about its tiers.
+/// The results of one placement on each tier so far.
 #[derive(Default)]
 struct Visits {
     /// The tiers whose copies it has read in full.

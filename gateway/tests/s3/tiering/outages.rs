@@ -1,4 +1,4 @@
-//! What a tier that throttles or is down costs, and what it must not hold up.
+//! Uploads and reads while one tier throttles or is down.
 
 use std::sync::{Arc, Mutex};
 
