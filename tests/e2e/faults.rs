@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use enfilade_core::testing::eventually;
+use enfilade_core::testing::{check, eventually};
 use serde_json::Value;
 use tokio::process::Command;
 
@@ -77,13 +77,17 @@ impl Device {
 
     /// From now on reads fail with EIO; what the system has cached is forgotten.
     async fn fail(&self) {
-        output_of("sync", &["-f", text(&self.mount)]).await;
-        let image = std::fs::File::options().write(true).open(&self.image);
-        image.unwrap().set_len(self.tables).unwrap();
-        // The device is told that it is smaller now; else it gives zeros.
         let of = ["-n", "-O", "NAME", "-j", text(&self.image)];
         let device = output_of("losetup", &of).await;
+        let image = std::fs::File::options().write(true).open(&self.image);
+        let image = image.unwrap();
+        // A write between the next two steps would extend the image again, with zeros.
+        output_of("fsfreeze", &["--freeze", text(&self.mount)]).await;
+        image.set_len(self.tables).unwrap();
+        // The device is told that it is smaller now; else it gives zeros.
         output_of("losetup", &["-c", device.trim()]).await;
+        output_of("fsfreeze", &["--unfreeze", text(&self.mount)]).await;
+        assert_eq!(image.metadata().unwrap().len(), self.tables);
         std::fs::write("/proc/sys/vm/drop_caches", "1").unwrap();
     }
 
@@ -121,7 +125,8 @@ async fn await_reason_of(cluster: &Cluster, lists: &[&[&str]]) {
         let tells =
             |words: &&[&str], reason: &String| words.iter().all(|word| reason.contains(word));
         let told = |reason| lists.iter().any(|words| tells(words, reason));
-        reasons.iter().any(told)
+        let found = reasons.iter().any(told);
+        check(reasons, |_| found)
     })
     .await;
 }
