@@ -3,7 +3,7 @@
 #
 #   scripts/fuzz.sh [TARGET] [SECONDS]
 #
-# TARGET is policy, form, chunked, signature, expression, records or all (the default). Each runs
+# TARGET is policy, form, chunked, pack, signature, expression, records or all (the default). Each runs
 # for SECONDS (300).
 set -euo pipefail
 # shellcheck source=scripts/tools.sh
@@ -15,7 +15,7 @@ fail() {
   exit 2
 }
 
-targets=(policy form chunked signature expression records)
+targets=(policy form chunked pack signature expression records)
 seconds=${2:-300}
 if [ "${1:-all}" != all ]; then
   [ -f "fuzz/targets/$1.rs" ] || fail "unknown target $1: use all or one of ${targets[*]}"

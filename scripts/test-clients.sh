@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Installs real S3 clients, Vault, MinIO, Azurite and Prometheus, and runs tests/clients against
-# clusters of the given program.
+# Installs real S3 clients, Vault, MinIO, Azurite, moto and Prometheus, and runs tests/clients
+# against clusters of the given program.
 #
 #   scripts/test-clients.sh ENFILADE [PYTEST ARGUMENTS]
 #   scripts/test-clients.sh --quick ENFILADE [PYTEST ARGUMENTS]
@@ -142,6 +142,8 @@ if ! command -v heif-enc >/dev/null && apt-cache show libheif-plugin-x265 &>/dev
 fi
 [ "${#packages[@]}" -eq 0 ] || "$root/scripts/setup.sh" --packages "${packages[@]}"
 install_prometheus
+python_environment moto "$tests/requirements-moto.txt"
+export MOTO=$tools/moto/bin/moto_server
 python_environment clients "$tests/requirements.txt"
 install_chromium
 

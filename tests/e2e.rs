@@ -71,6 +71,8 @@ mod starts;
 mod tier_conformance;
 #[path = "e2e/tier_recovery.rs"]
 mod tier_recovery;
+#[path = "e2e/tier_scale.rs"]
+mod tier_scale;
 #[path = "e2e/tiering.rs"]
 mod tiering;
 #[path = "e2e/tls.rs"]

@@ -472,6 +472,17 @@ groups:
             `enfilade job list` shows the backlog and its cause.
           runbook_url: docs/operations/alerts.md#enfiladedeliverybacklog
 
+      - alert: EnfiladeEntriesFailing
+        expr: max by (job, queue, remote) (enfilade_gateway_queue_failing_entries) > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $value }} entries of the {{ $labels.queue }} queue keep failing"
+          description: >-
+            They were set aside. `enfilade job entries` lists their objects and causes.
+          runbook_url: docs/operations/alerts.md#enfiladeentriesfailing
+
       - alert: EnfiladeDeliveryFailures
         expr: >-
           sum by (job, kind)

@@ -292,6 +292,28 @@ tests:
         alertname: EnfiladeDeliveryBacklog
         exp_alerts: []
 
+  - name: EnfiladeEntriesFailing fires and clears
+    interval: 1m
+    input_series:
+      - series: 'enfilade_gateway_queue_failing_entries{job="enfilade",queue="replication",remote="DR"}'
+        values: "2x20 0x5"
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: EnfiladeEntriesFailing
+        exp_alerts: []
+      - eval_time: 16m
+        alertname: EnfiladeEntriesFailing
+        exp_alerts:
+          - exp_labels: {severity: warning, job: enfilade, queue: replication, remote: DR}
+            exp_annotations:
+              summary: "2 entries of the replication queue keep failing"
+              description: >-
+                They were set aside. `enfilade job entries` lists their objects and causes.
+              runbook_url: docs/operations/alerts.md#enfiladeentriesfailing
+      - eval_time: 23m
+        alertname: EnfiladeEntriesFailing
+        exp_alerts: []
+
   - name: EnfiladeDeliveryFailures fires and clears
     interval: 1m
     input_series:

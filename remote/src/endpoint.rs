@@ -7,7 +7,7 @@ use std::str::FromStr;
 use http::Uri;
 use serde::{Deserialize, Serialize};
 
-use crate::RemoteError;
+use crate::{Options, RemoteError};
 
 /// Leaves room for object names within the key limit of 1,024 bytes.
 const PREFIX_MAX: usize = 512;
@@ -207,11 +207,24 @@ impl Endpoint {
         self.region.as_deref().unwrap_or("us-east-1")
     }
 
+    /// The host that requests go to, if it is not the cloud provider's.
+    pub(crate) fn host(&self, options: &Options) -> Option<String> {
+        let url = match &self.location {
+            Location::S3 { bucket, .. } => self.s3_url(bucket, options),
+            Location::Webhook(url) => url.clone(),
+            _ => self.server()?.to_owned(),
+        };
+        Some(http_url(&url).ok()?.host()?.to_owned())
+    }
+
     /// The URL of an S3 bucket. Amazon's wildcard certificate covers only names without dots.
-    pub(crate) fn s3_url(&self, bucket: &str) -> String {
+    pub(crate) fn s3_url(&self, bucket: &str, options: &Options) -> String {
         let region = self.s3_region();
         let host_name = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
         match self.server() {
+            Some(server) if options.virtual_hosted => {
+                server.replacen("://", &format!("://{bucket}."), 1)
+            }
             Some(server) => format!("{server}/{bucket}"),
             None if bucket.chars().all(host_name) => {
                 format!("https://{bucket}.s3.{region}.amazonaws.com")
@@ -278,13 +291,17 @@ mod tests {
     fn amazon_buckets_are_addressed_by_host_name_where_the_certificate_allows() {
         let mut endpoint = Endpoint::from("s3://b".parse::<Location>().unwrap());
         endpoint.region = Some("eu-west-1".to_owned());
-        assert_eq!(endpoint.s3_url("b"), "https://b.s3.eu-west-1.amazonaws.com");
+        let plain = Options::default();
         assert_eq!(
-            endpoint.s3_url("a.b"),
+            endpoint.s3_url("b", &plain),
+            "https://b.s3.eu-west-1.amazonaws.com"
+        );
+        assert_eq!(
+            endpoint.s3_url("a.b", &plain),
             "https://s3.eu-west-1.amazonaws.com/a.b"
         );
         endpoint.endpoint = Some("http://127.0.0.1:9/".to_owned());
-        assert_eq!(endpoint.s3_url("b"), "http://127.0.0.1:9/b");
+        assert_eq!(endpoint.s3_url("b", &plain), "http://127.0.0.1:9/b");
         endpoint.region = Some("other.example/".to_owned());
         assert!(endpoint.validate().is_err());
     }

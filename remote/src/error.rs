@@ -23,6 +23,9 @@ pub enum RemoteError {
     /// The remote is down, slow or throttling; retry later.
     #[error("{0}")]
     Unavailable(String),
+    /// The object is in an offline class, and must be restored first.
+    #[error("{0}")]
+    Archived(String),
 }
 
 impl RemoteError {
@@ -33,7 +36,8 @@ impl RemoteError {
         | Self::Changed(text)
         | Self::Denied(text)
         | Self::Rejected(text)
-        | Self::Unavailable(text)) = &mut self;
+        | Self::Unavailable(text)
+        | Self::Archived(text)) = &mut self;
         *text = format!("{context}: {text}");
         self
     }

@@ -6,8 +6,11 @@
 mod credentials;
 mod endpoint;
 mod error;
+mod meter;
 #[cfg(any(test, feature = "test-util"))]
 pub mod mock;
+mod options;
+mod proxy;
 pub mod s3;
 #[cfg(test)]
 mod tests;
@@ -19,7 +22,9 @@ mod xml;
 pub use self::credentials::Credentials;
 pub use self::endpoint::{Endpoint, Location};
 pub use self::error::RemoteError;
-pub use self::tier::{Expiry, Listed, MARKER, Marker, TierStore};
+pub use self::meter::{Account, Meter, Usage};
+pub use self::options::{Checksum, Options, RestoreSpeed};
+pub use self::tier::{Access, Expiry, Listed, MARKER, Marker, Seal, Stored, TierStore};
 
 /// The body of an object. It must not be polled again after an error.
 pub type ByteStream = futures::stream::BoxStream<'static, Result<bytes::Bytes, RemoteError>>;

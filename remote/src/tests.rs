@@ -1,6 +1,8 @@
 //! The clients against servers and folders that fail. The conformance suite, which covers working
 //! ones, is `tests/e2e/tier_conformance.rs`.
 
+mod company;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -17,7 +19,7 @@ use crate::mock::{MockServer, error, header, response};
 use crate::s3::{Cursor, S3Client};
 use crate::transport::{Transport, collect};
 use crate::webhook::Webhook;
-use crate::{Credentials, Endpoint, Location, MARKER, Marker, TierStore};
+use crate::{Credentials, Endpoint, Location, MARKER, Marker, Meter, Options, TierStore};
 
 fn keys() -> Credentials {
     Credentials::Keys {
@@ -323,7 +325,8 @@ async fn ambient_credentials_come_from_variables_or_the_metadata_service() {
         }
     })
     .await;
-    let transport = Transport::new(&at(&server.url)).unwrap();
+    let transport =
+        Transport::new(&at(&server.url), &Options::default(), Meter::default()).unwrap();
     let key_with = async |variables: &[(&str, &str)]| {
         let variable = |name: &str| match name {
             "AWS_EC2_METADATA_SERVICE_ENDPOINT" => Some(server.url.clone()),

@@ -22,9 +22,11 @@ use object_store::client::{
 use object_store::{BackoffConfig, ClientOptions, RetryConfig};
 use tokio::time::{Instant, timeout};
 
+use crate::endpoint::http_url;
 use crate::error::{printable, root_cause};
+use crate::proxy::Route;
 use crate::xml::Element;
-use crate::{ByteStream, Endpoint, RemoteError};
+use crate::{ByteStream, Endpoint, Meter, Options, RemoteError, Usage};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The longest silence of a remote. It is well below the 60 s after which S3 clients give up.
@@ -33,10 +35,18 @@ pub(crate) const TIMEOUT: Duration = Duration::from_secs(15);
 const RATE_MIN: f64 = 64.0 * 1024.0;
 /// Idle connections are closed before Amazon S3 closes them, after about 20 s.
 const IDLE_TIME: Duration = Duration::from_secs(15);
-const IDLE_MAX: usize = 32;
+const IDLE_MAX: usize = 256;
 /// Four times the largest object on a tier. A page of 1,000 long, escaped keys has 4 MiB.
 pub(crate) const RESPONSE_MAX: usize = 64 << 20;
 const ERROR_BODY_MAX: usize = 64 << 10;
+
+/// The error codes for an object that is archived, or is being restored.
+const OFFLINE: [&str; 4] = [
+    "InvalidObjectState",
+    "RestoreAlreadyInProgress",
+    "BlobArchived",
+    "BlobBeingRehydrated",
+];
 
 /// A request header that makes the 404 or 405 response for a delete marker a success.
 pub(crate) const ACCEPT_MARKERS: &str = "x-enfilade-accept-markers";
@@ -57,7 +67,10 @@ pub(crate) fn retry_config() -> RetryConfig {
 
 /// A pooling HTTP/1.1 client that follows no redirects. Clones share the pool.
 #[derive(Debug, Clone)]
-pub(crate) struct Transport(Client<HttpsConnector<enfilade_net::Connector>, HttpRequestBody>);
+pub(crate) struct Transport {
+    client: Client<HttpsConnector<Route>, HttpRequestBody>,
+    pub(crate) meter: Meter,
+}
 
 /// A response, with the summary of its body if its status is an error.
 pub(crate) enum Reply {
@@ -66,19 +79,29 @@ pub(crate) enum Reply {
 }
 
 impl Transport {
-    pub(crate) fn new(endpoint: &Endpoint) -> Result<Self, RemoteError> {
+    pub(crate) fn new(
+        endpoint: &Endpoint,
+        options: &Options,
+        meter: Meter,
+    ) -> Result<Self, RemoteError> {
+        endpoint.validate()?;
+        options.validate(endpoint).map_err(RemoteError::Rejected)?;
         let tls = match &endpoint.ca_pem {
             Some(pem) => tls::client::config_from_pem(pem),
             None => tls::client::config(None),
         };
         let tls = tls.map_err(|error| RemoteError::Rejected(error.to_string()))?;
-        let tcp = enfilade_net::connector(CONNECT_TIMEOUT);
+        let route = Route {
+            tcp: enfilade_net::connector(CONNECT_TIMEOUT),
+            proxy: options.proxy.as_deref().and_then(|url| http_url(url).ok()),
+            host: endpoint.host(options),
+        };
         let client = Client::builder(TokioExecutor::new())
             .pool_max_idle_per_host(IDLE_MAX)
             .pool_idle_timeout(IDLE_TIME)
             .pool_timer(TokioTimer::new())
-            .build(HttpsConnector::from((tcp, tls)));
-        Ok(Self(client))
+            .build(HttpsConnector::from((route, tls)));
+        Ok(Self { client, meter })
     }
 
     /// Sends a request once. The remote may be silent for `patience`.
@@ -106,9 +129,15 @@ impl Transport {
                 response.status().is_success() || (accepts_markers && is_marker)
             };
             let limit = patience + transfer_time(len);
-            let cause = match timeout(limit, self.0.request(request)).await {
+            let meter = self.meter.clone();
+            meter.count(Usage::of(&request), 1);
+            meter.count(Usage::Upload, len as u64);
+            let cause = match timeout(limit, self.client.request(request)).await {
                 Ok(Ok(response)) if is_success(&response) => {
-                    return Ok(Reply::Success(response.map(|body| paced(body, patience))));
+                    let count =
+                        move |piece: &Bytes| meter.count(Usage::Download, piece.len() as u64);
+                    let counted = |body| paced(body, patience).inspect_ok(count).boxed();
+                    return Ok(Reply::Success(response.map(counted)));
                 }
                 Ok(Ok(response)) => {
                     return Ok(Reply::Failure(response.status(), summary(response).await));
@@ -222,6 +251,10 @@ impl HttpService for Transport {
                 let broken = |error| HttpError::new_boxed(HttpErrorKind::Interrupted, error);
                 HttpResponseBody::new(body.map_err(broken))
             })),
+            Reply::Failure(status, text) if OFFLINE.iter().any(|code| text.starts_with(code)) => {
+                let error = RemoteError::Archived(format!("{status}: {text}"));
+                Err(HttpError::new(HttpErrorKind::Unknown, error))
+            }
             // object_store drops the text of a redirect, and has no error for a range.
             Reply::Failure(status, text) if status.is_redirection() || status == 416 => {
                 let error = RemoteError::from_status(status, &text);

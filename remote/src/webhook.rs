@@ -7,7 +7,7 @@ use object_store::client::HttpRequest;
 
 use crate::endpoint::http_url;
 use crate::transport::{Reply, TIMEOUT, Transport, collect};
-use crate::{Credentials, Endpoint, Location, RemoteError};
+use crate::{Credentials, Endpoint, Location, Meter, Options, RemoteError};
 
 /// A response up to this length is read, so that its connection can be used again.
 const RESPONSE_MAX: usize = 64 << 10;
@@ -23,7 +23,16 @@ pub struct Webhook {
 impl Webhook {
     /// Creates the client, without a request.
     pub fn open(endpoint: &Endpoint, credentials: &Credentials) -> Result<Self, RemoteError> {
-        endpoint.validate()?;
+        Self::open_with(endpoint, credentials, &Options::default(), Meter::default())
+    }
+
+    /// Like [`Self::open`], with options and a meter.
+    pub fn open_with(
+        endpoint: &Endpoint,
+        credentials: &Credentials,
+        options: &Options,
+        meter: Meter,
+    ) -> Result<Self, RemoteError> {
         let invalid = |text: &str| RemoteError::Rejected(text.to_owned());
         let Location::Webhook(url) = &endpoint.location else {
             return Err(invalid("a webhook needs an http:// or https:// URL"));
@@ -41,7 +50,7 @@ impl Webhook {
             _ => return Err(invalid("a webhook takes only a bearer token")),
         }
         Ok(Self {
-            transport: Transport::new(endpoint)?,
+            transport: Transport::new(endpoint, options, meter)?,
             url: http_url(url).map_err(RemoteError::Rejected)?,
             headers,
         })

@@ -1,4 +1,4 @@
-"""Runs the tier conformance suite of tests/e2e on real MinIO and Azurite servers."""
+"""Tiers on real MinIO, Azurite and moto servers, and the conformance suite of tests/e2e."""
 
 import base64
 import email.utils
@@ -8,11 +8,13 @@ import os
 import re
 import socket
 import subprocess
+import urllib.parse
 import urllib.request
 from pathlib import Path
 
 import boto3
 import pytest
+from botocore.exceptions import ClientError
 
 import cluster
 
@@ -84,6 +86,113 @@ def azurite(tmp_path_factory):
         url = f"{listening.search((folder / 'stdout').read_text())[1]}/{AZURE_KEYS[0]}"
         create_container(url, "cold")
         yield url
+
+
+@pytest.fixture(scope="module")
+def moto(tmp_path_factory):
+    """A client of a moto server with the bucket `cold`, which has default retention."""
+    with socket.create_server(("127.0.0.1", 0)) as free:
+        port = str(free.getsockname()[1])
+    url, folder = f"http://127.0.0.1:{port}", tmp_path_factory.mktemp("moto")
+    command = [os.environ["MOTO"], "--host", "127.0.0.1", "--port", port]
+    with cluster.background(command, folder, lambda _: responds(url), {}):
+        keys = {"aws_access_key_id": MINIO_KEYS[0], "aws_secret_access_key": MINIO_KEYS[1]}
+        client = boto3.client("s3", "us-east-1", endpoint_url=url, **keys)
+        client.create_bucket(Bucket="cold", ObjectLockEnabledForBucket=True)
+        rule = {"DefaultRetention": {"Mode": "GOVERNANCE", "Days": 1}}
+        lock = {"ObjectLockEnabled": "Enabled", "Rule": rule}
+        client.put_object_lock_configuration(Bucket="cold", ObjectLockConfiguration=lock)
+        yield client
+
+
+def shared_access_signature():
+    """An account SAS for all blobs."""
+    fields = {"sp": "rwdlc", "ss": "b", "srt": "sco", "se": "2099-01-01T00:00:00Z"}
+    fields["sv"] = "2021-08-06"
+    text = "{}\n{sp}\n{ss}\n{srt}\n\n{se}\n\n\n{sv}\n\n".format(AZURE_KEYS[0], **fields)
+    digest = hmac.digest(base64.b64decode(AZURE_KEYS[1]), text.encode(), "sha256")
+    return urllib.parse.urlencode(fields | {"sig": base64.b64encode(digest)})
+
+
+def archive_and_restore(folder, keys, *flags):
+    """Archives objects, and brings them back both ways. Returns the tier's verification."""
+    (folder / "keys").write_text(f"access_key = {keys[0]}\nsecret_key = {keys[1]}\n")
+    lengths = {"small": 1000, "deleted": 2000, "medium": 300_000, "large": (16 << 20) + 1}
+    bodies = {key: os.urandom(length) for key, length in lengths.items()}
+    with cluster.start(folder) as server:
+        s3 = server.client("s3")
+        s3.create_bucket(Bucket="data")
+        for key, body in bodies.items():
+            s3.put_object(Bucket="data", Key=key, Body=body)
+        add = ["tier", "add", "VAULT", *flags, "--credentials-file", str(folder / "keys")]
+        add += ["--keep-deleted", "1s", "--minimum-days", "0", "--json"]
+        tier = json.loads(server.admin(*add))
+        server.admin("tier", "migrate", "data", "--wait")
+        for key in bodies:
+            with pytest.raises(ClientError, match="InvalidObjectState"):
+                s3.get_object(Bucket="data", Key=key)
+        server.admin("tier", "audit")
+        server.admin("tier", "audit", "--sample")
+        server.admin("tier", "recover", "--dry-run")
+
+        s3.delete_object(Bucket="data", Key="deleted")
+        del bodies["deleted"]
+        server.admin("settings", "set", "--lifecycle-day", "1s")
+        jobs = ["job", "show", "repack-VAULT", "--json"]
+        cluster.wait_for(lambda: json.loads(server.admin(*jobs))["objects"] == 1)
+        server.admin("settings", "set", "--lifecycle-day", "1d")
+
+        large = {"Bucket": "data", "Key": "large"}
+        s3.restore_object(RestoreRequest={"Days": 1}, **large)
+        cluster.wait_for(lambda: 'request="false"' in s3.head_object(**large)["Restore"])
+        assert s3.get_object(**large)["Body"].read() == bodies["large"]
+        server.admin("tier", "recall", "data", "--wait")
+        for key, body in bodies.items():
+            read = s3.get_object(Bucket="data", Key=key)
+            assert read["Body"].read() == body and "StorageClass" not in read
+    return tier["verification"]
+
+
+def test_moto_archives_after_a_read_back_and_restores(moto, tmp_path):
+    flags = ["s3://cold/archive", "--endpoint", moto.meta.endpoint_url]
+    flags += ["--storage-class", "DEEP_ARCHIVE", "--sse-kms-key", "alias/cold"]
+    assert archive_and_restore(tmp_path, MINIO_KEYS, *flags) == "read-back"
+    for entry in moto.list_objects_v2(Bucket="cold", Prefix="archive/")["Contents"]:
+        is_data = re.search(r"(\.\d+|/data)$", entry["Key"])
+        assert entry["StorageClass"] == ("DEEP_ARCHIVE" if is_data else "STANDARD"), entry
+
+
+@pytest.mark.parametrize("method", ["md5", "read-back"])
+def test_azurite_archives_and_restores(azurite, tmp_path, method):
+    flags = [f"az://cold/{method}", "--endpoint", azurite, "--storage-class", "archive"]
+    flags += ["--verify", "read-back"] if method == "read-back" else []
+    assert archive_and_restore(tmp_path, AZURE_KEYS, *flags) == method
+
+
+def test_azurite_takes_a_shared_access_signature(azurite, tmp_path, monkeypatch):
+    """The class is online, because Azurite copies no archived blob whose address is signed."""
+    monkeypatch.setenv("ENFILADE_TIER_ACCESS_KEY", AZURE_KEYS[0])
+    monkeypatch.setenv("ENFILADE_TIER_SECRET_KEY", shared_access_signature())
+    with cluster.start(tmp_path) as server:
+        s3, body = server.client("s3"), os.urandom(300_000)
+        s3.create_bucket(Bucket="data")
+        s3.put_object(Bucket="data", Key="key", Body=body)
+        flags = ["--endpoint", azurite, "--storage-class", "cool"]
+        server.admin("tier", "add", "COOL", "az://cold/signed", *flags)
+        server.admin("tier", "migrate", "data", "--wait")
+        read = s3.get_object(Bucket="data", Key="key")
+        assert read["Body"].read() == body and read["StorageClass"] == "COOL"
+        server.admin("tier", "audit")
+
+
+def test_minio_checks_uploads_and_has_no_archive(minio, server, monkeypatch):
+    monkeypatch.setenv("ENFILADE_TIER_ACCESS_KEY", MINIO_KEYS[0])
+    monkeypatch.setenv("ENFILADE_TIER_SECRET_KEY", MINIO_KEYS[1])
+    add = ["tier", "add", "SUMS", "s3://cold/sums", "--endpoint", minio, "--json"]
+    with pytest.raises(AssertionError, match="InvalidStorageClass"):
+        server.admin(*add, "--storage-class", "GLACIER")
+    assert json.loads(server.admin(*add))["verification"] == "crc64nvme"
+    server.admin("tier", "remove", "SUMS")
 
 
 def conforms(url, endpoint, keys):

@@ -165,7 +165,7 @@ pub(crate) fn volume_of(log: &Path) -> String {
 }
 
 /// `enfilade meta restore`, which gives metadata up only by the name of its cluster.
-async fn restore(data: &Path, backup: &str, id: &str) {
+pub(crate) async fn restore(data: &Path, backup: &str, id: &str) {
     let data = data.to_str().unwrap();
     let order = ["meta", "restore", backup, "--data", data];
     let refused = run(&order).await;

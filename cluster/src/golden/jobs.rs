@@ -3,10 +3,12 @@
 use enfilade_placement::BucketId;
 
 use super::Lines;
+use crate::api::command::PartitionCommand;
 use crate::api::extension::Amendment;
 use crate::api::level::Level;
 use crate::api::residency::RemoteId;
 use crate::api::root::RootCommand;
+use crate::api::work::{JobId, Queue, TaskOp};
 
 #[test]
 fn the_commands_of_jobs_keep_their_encoding() {
@@ -17,5 +19,14 @@ fn the_commands_of_jobs_keep_their_encoding() {
     let renew = RootCommand::RenewBucket { bucket, revision };
     lines.add("renew-bucket", &renew);
     assert_eq!(renew.since(), Level::THIRD);
+    let op = TaskOp::Acknowledge {
+        fence: 300,
+        queue: Queue::Placement,
+        sequences: vec![2, 300],
+    };
+    let job = JobId(7);
+    let acknowledge = PartitionCommand::Task { job, op };
+    lines.add("acknowledge", &acknowledge);
+    assert_eq!(acknowledge.since(), Level::THIRD);
     lines.compare("level3-jobs.txt");
 }

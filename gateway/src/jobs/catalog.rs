@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::spec::SUBMITTED_END;
 use super::state::TaskState;
-use super::{JobError, JobSpec, Progress};
+use super::{Bill, JobError, JobSpec, Progress, aside, slices};
 use crate::path::watermarks::{WATERMARKS, spill_revision};
 use crate::store::remotes::{self, RemoteKind};
 use crate::store::rules::{extraction, inline, lifecycle, tiering};
@@ -65,6 +65,9 @@ pub(super) struct JobRecord {
     pub(super) progress: Progress,
     /// The cause of [`JobState::Failed`].
     pub(super) error: Option<String>,
+    /// The result of a dry run that concerns tiers, once it has ended.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) bill: Option<Bill>,
 }
 
 /// A job, stored or implied by rules and remotes.
@@ -73,7 +76,8 @@ pub(super) struct Job {
     pub(super) id: JobId,
     /// The revision of its document; 0 if it has none.
     pub(super) revision: u64,
-    /// For a standing scan, the newest revision among the documents that it executes.
+    /// For a standing scan, the newest revision among the documents that it executes. For a queue,
+    /// that of the latest request to retry its entries.
     pub(super) rules: u64,
     pub(super) record: JobRecord,
 }
@@ -87,6 +91,7 @@ impl Job {
             ended_ms: None,
             progress: Progress::default(),
             error: None,
+            bill: None,
         };
         Self {
             id,
@@ -135,7 +140,8 @@ impl Job {
         now_ms: u64,
     ) -> DocumentEdit {
         let mut job = self.clone();
-        job.record.progress = totals(self.id, partitions);
+        let total = totals(self.id, partitions);
+        (job.record.progress, job.record.bill) = (total.progress, total.estimate.bill());
         (job.record.state, job.record.error) = (state, error);
         job.record.ended_ms = Some(now_ms);
         job.put()
@@ -151,12 +157,21 @@ pub fn submitted_name(id: JobId) -> String {
     format!("{:012x}", id.0)
 }
 
-/// The sum of a job's tasks.
-pub(super) fn totals(id: JobId, partitions: &[WorkStatus]) -> Progress {
-    let mut total = Progress::default();
-    let tasks = partitions.iter().flat_map(|partition| &partition.tasks);
-    for task in tasks.filter(|task| task.job == id) {
-        total.add(&TaskState::of(task).progress);
+/// The sums of a job's tasks.
+pub(super) fn totals(id: JobId, partitions: &[WorkStatus]) -> TaskState {
+    let mut total = TaskState::default();
+    for partition in partitions {
+        let began_ms = partition.task(id).map(|task| TaskState::of(task).began_ms);
+        for task in slices::rows(partition, id) {
+            let state = TaskState::of(task);
+            let is_past = id.0 >> 56 != 0 && task.done && Some(state.began_ms) != began_ms;
+            total.progress.add(&match is_past {
+                true => state.progress.of_next_pass(),
+                false => state.progress,
+            });
+            total.waiting += state.waiting;
+            total.estimate.add(&state.estimate);
+        }
     }
     total
 }
@@ -232,12 +247,20 @@ fn standing(documents: &Documents, imports: bool) -> Vec<(JobSpec, u64)> {
     for remote in remotes {
         let id = remote.id;
         match remote.kind {
-            RemoteKind::Tier => queues.extend([Queue::Manifests(id), Queue::Garbage(id)]),
+            RemoteKind::Tier => {
+                queues.extend([Queue::Manifests(id), Queue::Garbage(id)]);
+                jobs.extend(
+                    remote
+                        .is_cloud()
+                        .then_some((JobSpec::Repack { tier: id }, 0)),
+                );
+            }
             RemoteKind::Bucket => queues.push(Queue::Replication(id)),
             RemoteKind::Webhook => queues.push(Queue::Notifications(id)),
         }
     }
-    jobs.extend(queues.into_iter().map(|queue| (JobSpec::Queue(queue), 0)));
+    let drain = |queue| (JobSpec::Queue(queue), aside::requested(documents, queue));
+    jobs.extend(queues.into_iter().map(drain));
     jobs
 }
 
@@ -417,8 +440,10 @@ pub(super) async fn close(
     partitions: &[WorkStatus],
 ) -> Result<(), JobError> {
     for status in partitions {
-        if !status.tasks.iter().any(|task| task.job == id && task.done) {
-            let closed = metadata.work().task(status.partition, id, TaskOp::Close);
+        let own = status.task(id).is_none_or(|task| !task.done).then_some(id);
+        let slices = slices::unfinished(status, id).map(|task| task.job);
+        for row in Vec::from_iter(own.into_iter().chain(slices)) {
+            let closed = metadata.work().task(status.partition, row, TaskOp::Close);
             let closed = closed.await?;
             closed.map_err(|refusal| JobError::Retry(refusal.to_string()))?;
         }

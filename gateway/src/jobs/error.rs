@@ -20,6 +20,9 @@ pub enum JobError {
     /// Repeating does not help. A visit is counted and passed; a task fails its job.
     #[error("{0}")]
     Failed(String),
+    /// A provider is restoring the data. The job goes on with other versions, and returns later.
+    #[error("{0}")]
+    Waiting(String),
 }
 
 impl From<MetadataError> for JobError {
@@ -49,6 +52,7 @@ impl From<TierError> for JobError {
         match error {
             TierError::Unavailable(_) => Self::Retry(error.to_string()),
             TierError::Damaged(_) => Self::Failed(error.to_string()),
+            TierError::Offline(_) => Self::Waiting(error.to_string()),
         }
     }
 }

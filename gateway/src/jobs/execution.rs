@@ -11,13 +11,14 @@ use futures::FutureExt as _;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
+use super::batch::Batches;
 use super::catalog::{self, Job};
 use super::runner::Shared;
 use super::schedule::{self, Claim};
-use super::state::{TaskState, printable};
+use super::state::{TaskState, WAIT_MAX, printable};
 use super::task::{LEASE, Lease, Position};
 use super::{
-    DynHandler, JobError, JobSpec, JobState, MoveAction, Shape, TaskContext, shortfall_key,
+    DynHandler, JobError, JobSpec, JobState, MoveAction, Shape, TaskContext, shortfall_key, slices,
 };
 use crate::store::targets::Targets;
 
@@ -108,10 +109,12 @@ async fn acquire(
     let (cursor, mut state) = (row.cursor.clone(), TaskState::of(row));
     let known_rules = previous.as_ref().unwrap_or(&state).rules;
     if let Some(TaskState { progress, .. }) = previous {
-        // The objects and bytes of a standing job add up over its passes.
-        (state.progress.objects, state.progress.bytes) = (progress.objects, progress.bytes);
+        state.progress = progress.of_next_pass();
     }
-    if cursor.is_none() {
+    let is_slice = claim.id != job.id && slices::job_of(claim.id) == job.id;
+    if is_slice {
+        state.end = state.end.or_else(|| slices::implied_end(&status, row));
+    } else if cursor.is_none() {
         (state.began_ms, state.rules) = (status.wall_ms, job.rules);
     }
     Ok(TaskContext {
@@ -127,11 +130,12 @@ async fn acquire(
         position: Mutex::new(Position { cursor, state }),
         storing: tokio::sync::Mutex::default(),
         targets: Targets::default(),
+        batches: Batches::default(),
     })
 }
 
 async fn perform(task: &TaskContext, handler: &dyn DynHandler) -> Result<(), JobError> {
-    match task.row == task.job.id {
+    match task.row == task.job.id || task.is_slice() {
         true => handler.run_boxed(task).await,
         false => end_job(task, handler).await,
     }
@@ -262,6 +266,11 @@ async fn release(task: &TaskContext, result: Result<(), JobError>) -> Result<boo
                 !is_drain
             }
             Err(JobError::Interrupted) => false,
+            Err(JobError::Waiting(_)) => {
+                state.error = None;
+                state.delay(WAIT_MAX, task.now_ms());
+                false
+            }
             Err(JobError::Failed(cause)) if !is_drain => {
                 state.error = Some(printable(&cause));
                 true

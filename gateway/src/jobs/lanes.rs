@@ -11,14 +11,17 @@ use super::JobError;
 /// The most keys that one task works on at once, unless its job chooses another number.
 pub(super) const LANES_MAX: usize = 16;
 
+/// The weight of all lanes that run at once.
+const CAPACITY: usize = 1 << 20;
+
 /// Runs `step` on every item. A lane holds the items of one key, each with its index in the page,
 /// and lanes are ordered by their first index. After each step, `reached` receives the index of the
 /// first unfinished item, or `len`. After an error or `stop`, steps in flight finish and no more
-/// begin. At most `width` lanes run at once.
+/// begin. `width` tells how many lanes like that of an item may run at once.
 pub(super) async fn run<T, F: Future<Output = Result<(), JobError>>>(
     lanes: Vec<VecDeque<(usize, T)>>,
     len: usize,
-    width: usize,
+    width: impl Fn(&T) -> usize,
     stop: &CancellationToken,
     step: impl Fn(T) -> F,
     mut reached: impl FnMut(usize),
@@ -27,13 +30,15 @@ pub(super) async fn run<T, F: Future<Output = Result<(), JobError>>>(
     for (index, _) in lanes.iter().flatten() {
         pending[*index] = true;
     }
-    let begin = |mut lane: VecDeque<(usize, T)>| {
+    let begin = |mut lane: VecDeque<(usize, T)>, load: &mut usize| {
         let (index, item) = lane.pop_front()?;
+        let weight = CAPACITY.div_ceil(width(&item));
+        *load += weight;
         let work = step(item);
-        Some(async move { (work.await, index, lane) })
+        Some(async move { (work.await, index, lane, weight) })
     };
     let (mut lanes, mut running) = (lanes.into_iter(), FuturesUnordered::new());
-    let (mut first, mut result) = (0, Ok(()));
+    let (mut first, mut load, mut result) = (0, 0, Ok(()));
     loop {
         first += pending[first..].iter().take_while(|one| !**one).count();
         reached(first);
@@ -41,17 +46,17 @@ pub(super) async fn run<T, F: Future<Output = Result<(), JobError>>>(
             result = result.and(Err(JobError::Interrupted));
         }
         while result.is_ok()
-            && running.len() < width
+            && load < CAPACITY
             && let Some(lane) = lanes.next()
         {
-            running.extend(begin(lane));
+            running.extend(begin(lane, &mut load));
         }
         match running.next().await {
             None => return result,
-            Some((Ok(()), index, lane)) => {
-                pending[index] = false;
+            Some((Ok(()), index, lane, weight)) => {
+                (pending[index], load) = (false, load - weight);
                 if result.is_ok() {
-                    running.extend(begin(lane));
+                    running.extend(begin(lane, &mut load));
                 }
             }
             Some((Err(JobError::Interrupted), ..)) => return Err(JobError::Interrupted),
@@ -79,9 +84,14 @@ mod tests {
             })
         };
         let stop = CancellationToken::new();
-        let result = run(lanes.into(), 6, LANES_MAX, &stop, step, |index| {
-            position = index
-        })
+        let result = run(
+            lanes.into(),
+            6,
+            |_| LANES_MAX,
+            &stop,
+            step,
+            |index| position = index,
+        )
         .await;
         assert_eq!(result, Err(JobError::Retry("down".to_owned())));
         assert_eq!((position, visited.into_inner()), (2, vec![0, 1, 4, 2]));
@@ -95,9 +105,14 @@ mod tests {
             stop.cancel();
             Ok(())
         };
-        let result = run(lanes.collect(), 40, LANES_MAX, &stop, step, |index| {
-            position = index
-        })
+        let result = run(
+            lanes.collect(),
+            40,
+            |_| LANES_MAX,
+            &stop,
+            step,
+            |index| position = index,
+        )
         .await;
         assert_eq!((result, position), (Err(JobError::Interrupted), LANES_MAX));
     }

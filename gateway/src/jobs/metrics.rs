@@ -24,6 +24,7 @@ pub(crate) struct JobMetrics {
     entries: IntGaugeVec,
     oldest: IntGaugeVec,
     dropped: IntGaugeVec,
+    failing: IntGaugeVec,
 }
 
 impl JobMetrics {
@@ -90,6 +91,11 @@ impl JobMetrics {
                 "Entries that a full queue has dropped.",
                 &["queue", "remote"],
             )?,
+            failing: gauge(
+                "enfilade_gateway_queue_failing_entries",
+                "Entries of a queue that failed, and were set aside.",
+                &["queue", "remote"],
+            )?,
         })
     }
 
@@ -102,7 +108,7 @@ impl JobMetrics {
 
     /// Removes the series of all queues, after the set of remotes may have changed.
     pub(super) fn forget_queues(&self) {
-        for gauge in [&self.entries, &self.oldest, &self.dropped] {
+        for gauge in [&self.entries, &self.oldest, &self.dropped, &self.failing] {
             gauge.reset();
         }
     }
@@ -122,6 +128,7 @@ impl JobMetrics {
                 (&self.entries, backlog.entries),
                 (&self.oldest, backlog.oldest_seconds),
                 (&self.dropped, backlog.dropped),
+                (&self.failing, backlog.failing),
             ] {
                 let value = i64::try_from(value).unwrap_or(i64::MAX);
                 gauge.with_label_values(&labels).set(value);

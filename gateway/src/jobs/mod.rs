@@ -6,7 +6,9 @@
 //! another gateway repeats everything since the last saved cursor. The jobs of extraction are the
 //! exception: only the runners of nodes claim them.
 
-mod backoff;
+mod aside;
+mod batch;
+mod bill;
 mod catalog;
 mod drain;
 mod error;
@@ -22,17 +24,21 @@ mod runner;
 mod scan;
 mod schedule;
 mod selection;
+mod slices;
 mod spec;
 mod state;
 mod statuses;
 mod task;
+pub(crate) mod transfer;
 
 use enfilade_core::api::document::DocumentKey;
 use enfilade_core::api::work::Queue;
 use enfilade_placement::BucketId;
 use futures::future::BoxFuture;
 
-pub(crate) use self::backoff::Backoff;
+pub use self::aside::{AsideEntry, failing_queues, retry_entries, set_aside};
+pub(crate) use self::bill::Charge;
+pub use self::bill::{Bill, Cost};
 pub(crate) use self::catalog::replace;
 pub use self::catalog::{
     Control, JobState, control, submit, submit_with, submitted_name, supersede, unfinished,
@@ -44,6 +50,7 @@ pub use self::report::{Backlog, JobReport, TaskReport, id_of, paused, report, re
 pub use self::runner::JobRunner;
 pub(crate) use self::scan::ScanOptions;
 pub(crate) use self::selection::Selection;
+pub(crate) use self::slices::job_of;
 pub use self::spec::{JobSpec, MoveAction};
 pub use self::state::Progress;
 pub(crate) use self::task::TaskContext;

@@ -4,12 +4,13 @@ use enfilade_core::api::MetadataClient;
 use enfilade_core::api::document::Documents;
 use enfilade_core::api::error::MetadataError;
 use enfilade_core::api::root::RootView;
-use enfilade_core::api::work::{JobId, Queue, WorkStatus};
+use enfilade_core::api::work::{JobId, Queue, Task, WorkStatus};
 use serde::{Deserialize, Serialize};
 
+use super::aside::Aside;
 use super::catalog::{self, Job};
 use super::state::{TaskState, printable};
-use super::{JobSpec, JobState, Shape, schedule};
+use super::{Bill, JobSpec, JobState, Shape, aside, schedule, slices};
 use crate::store::remotes;
 
 /// The state and progress of a job.
@@ -51,9 +52,15 @@ pub struct JobReport {
     pub backlog: Option<Backlog>,
     /// Its tasks, until it has ended.
     pub tasks: Vec<TaskReport>,
+    /// Objects that wait for a provider to restore them.
+    #[serde(default)]
+    pub waiting: u64,
+    /// The charges that a dry run expects.
+    #[serde(default)]
+    pub bill: Option<Bill>,
 }
 
-/// The part of a job in one partition.
+/// The part of a job in one partition, or a slice of that.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TaskReport {
     /// The partition.
@@ -77,11 +84,22 @@ pub struct Backlog {
     pub oldest_seconds: u64,
     /// Entries dropped because the queue was full.
     pub dropped: u64,
+    /// Entries that were set aside, and delay no other key.
+    #[serde(default)]
+    pub set_aside: u64,
+    /// Those of them that failed. The others wait for a restore, or for an earlier entry.
+    #[serde(default)]
+    pub failing: u64,
 }
 
 impl Backlog {
     pub(super) fn of(queue: Queue, partitions: &[WorkStatus]) -> Self {
-        let mut backlog = Self::default();
+        let aside = aside::count(queue, partitions);
+        let mut backlog = Self {
+            set_aside: aside.entries,
+            failing: aside.failing,
+            ..Self::default()
+        };
         for partition in partitions {
             if let Some(status) = partition.queue(queue) {
                 let since = status.head.map_or(partition.now, |(_, since)| since);
@@ -96,7 +114,7 @@ impl Backlog {
 }
 
 /// The id by which operators know a job.
-fn name(job: &Job, documents: &Documents) -> String {
+pub(super) fn name(job: &Job, documents: &Documents) -> String {
     let spec = &job.record.spec;
     if !job.is_standing() {
         return catalog::key(job.id).name;
@@ -121,8 +139,8 @@ pub fn paused(documents: &Documents) -> Vec<String> {
 }
 
 /// Describes all jobs: the standing ones, then the submitted ones from the oldest. The jobs that
-/// move inline objects and late writes, the safeguards and the retries of extraction need no rule,
-/// so they are omitted until they have something to report.
+/// move inline objects and late writes, the safeguards, repacking and the retries of extraction
+/// need no rule, so they are omitted until they have something to report.
 ///
 /// # Errors
 /// When a partition does not respond.
@@ -142,7 +160,7 @@ pub async fn reports(
             JobSpec::Queue(Queue::Reencoding),
             JobSpec::Queue(Queue::ExtractionRetries),
         ];
-        let is_implied = implied.iter().any(|spec| job.id == spec.kind());
+        let is_implied = implied.iter().any(|spec| job.id == spec.kind()) || job.kind == "repack";
         !(is_implied && job.state == JobState::Running && is_quiet)
     });
     Ok(all)
@@ -208,9 +226,10 @@ fn describe(
     partitions: &[WorkStatus],
 ) -> JobReport {
     let (record, spec) = (&job.record, &job.record.spec);
-    let (progress, tasks) = match record.state.has_ended() {
-        true => (record.progress.clone(), Vec::new()),
-        false => (catalog::totals(job.id, partitions), tasks(job, partitions)),
+    let total = catalog::totals(job.id, partitions);
+    let (progress, waiting, tasks) = match record.state.has_ended() {
+        true => (record.progress.clone(), 0, Vec::new()),
+        false => (total.progress, total.waiting, tasks(job, partitions)),
     };
     let closing = partitions.first();
     let closing = closing.and_then(|first| first.task(job.closing_id()));
@@ -240,14 +259,19 @@ fn describe(
             _ => None,
         },
         tasks,
+        waiting,
+        bill: record.bill,
     }
 }
 
 fn tasks(job: &Job, partitions: &[WorkStatus]) -> Vec<TaskReport> {
     let shape = job.record.spec.shape().unwrap_or(Shape::Scan);
-    let describe = |partition: &WorkStatus| {
-        let task = partition.task(job.id);
-        let state = task.map(TaskState::of).unwrap_or_default();
+    let describe = |partition: &WorkStatus, task: Option<&Task>| {
+        let mut state = task.map(TaskState::of).unwrap_or_default();
+        if let Shape::Drain(queue) = shape {
+            let aside = Aside::of(queue, partition).filter(|aside| aside.count.failing > 0);
+            state.error = state.error.or_else(|| aside?.latest);
+        }
         let held = task.filter(|task| task.is_leased(partition.now));
         let is_done = match shape {
             Shape::Drain(queue) => partition.queue(queue).is_none_or(|q| q.len == 0),
@@ -268,5 +292,10 @@ fn tasks(job: &Job, partitions: &[WorkStatus]) -> Vec<TaskReport> {
         }
     };
     let partitions = schedule::partitions_of(shape, partitions);
-    partitions.iter().map(describe).collect()
+    let mut tasks = Vec::new();
+    for partition in partitions {
+        tasks.push(describe(partition, partition.task(job.id)));
+        tasks.extend(slices::unfinished(partition, job.id).map(|it| describe(partition, Some(it))));
+    }
+    tasks
 }

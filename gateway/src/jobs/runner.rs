@@ -1,13 +1,13 @@
 //! The worker of a gateway that finds due tasks and runs them.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::mem::take;
 use std::sync::Arc;
 use std::time::Duration;
 
 use enfilade_core::api::document::Documents;
 use enfilade_core::api::root::RootView;
-use enfilade_core::api::work::{JobId, TaskOp};
+use enfilade_core::api::work::{JobId, Task, TaskOp};
 use enfilade_core::workers::Supervisor;
 use tokio::task::{self, JoinSet};
 use tokio_util::sync::CancellationToken;
@@ -17,7 +17,7 @@ use super::catalog::{self, Job};
 use super::schedule::{self, Claim, Timing};
 use super::spec::SUBMITTED_END;
 use super::statuses::Statuses;
-use super::{JobError, JobMetrics, JobSpec, JobState, Pacer, Shape, drain, execution};
+use super::{JobError, JobMetrics, JobSpec, JobState, Pacer, Shape, drain, execution, job_of};
 use crate::jobs::extractor::Extractor;
 use crate::store::Store;
 use crate::store::rules::{day, inline};
@@ -252,6 +252,7 @@ impl Dispatcher {
         if read > 0 {
             self.plan_reads();
             self.start_due();
+            self.share_bandwidth();
         }
         if read > 0 && !extracts {
             (shared.metrics).observe(&self.jobs, &self.documents, self.statuses.all());
@@ -280,12 +281,17 @@ impl Dispatcher {
             (_, Some(ended)) => (now_ms < ended + 2 * ROWS_KEPT_MS).then_some(POLL_IDLE * 6),
             (JobSpec::Queue(_), _) => Some(POLL),
             _ if job.record.state == JobState::Paused => None,
-            (spec, _) if job.is_standing() => {
+            (spec, _) if job.is_standing() && !self.is_divided(job) => {
                 let period = schedule::period(spec, super::day(&self.documents), self.tight);
                 Some((period / 2).min(POLL_IDLE))
             }
             _ => Some(POLL),
         }
+    }
+
+    fn is_divided(&self, job: &Job) -> bool {
+        let mut all = self.statuses.all().iter();
+        all.any(|status| schedule::is_divided(job, status))
     }
 
     /// Decides when each partition must be read again.
@@ -299,6 +305,26 @@ impl Dispatcher {
         });
     }
 
+    /// Divides the bandwidth limit of each remote among the gateways whose tasks may use it.
+    fn share_bandwidth(&self) {
+        let Shared { store, holder, .. } = &*self.shared;
+        for remote in store.remotes.all() {
+            let mut holders = HashSet::from([holder.as_str()]);
+            let uses = |task: &&Task| {
+                let job = self.jobs.iter().find(|job| job.id == job_of(task.job));
+                job.is_some_and(|job| job.record.spec.transfers_with(remote.id))
+            };
+            let limited = self.statuses.all().iter();
+            for status in limited.filter(|_| remote.options.bandwidth.is_some()) {
+                let leased = status.tasks.iter().filter(|it| it.is_leased(status.now));
+                holders.extend(leased.filter(uses).map(|task| task.holder.as_str()));
+            }
+            store
+                .remotes
+                .share_bandwidth(remote.id, holders.len() as u64);
+        }
+    }
+
     fn start_due(&mut self) {
         let (now, seen) = (self.shared.store.env.clock.now(), take(&mut self.expired));
         let extracts = self.shared.extractor.is_some();
@@ -310,6 +336,7 @@ impl Dispatcher {
             let mut claims = schedule::due(job, shape, timing, self.statuses.all());
             // In random order, gateways rarely compete for a task and no partition starves.
             claims.sort_by_cached_key(|_| self.shared.store.env.random.next_u64());
+            let mut has_slice = false;
             for claim in claims {
                 if claim.expired.is_some() {
                     let since = seen.get(&claim).copied().unwrap_or(now);
@@ -318,10 +345,14 @@ impl Dispatcher {
                         continue;
                     }
                 }
-                let limited = !job.is_standing() && claim.id == job.id;
-                if !has_room(&self.slots, job.id, claim, limited) {
+                let scans = job_of(claim.id) == job.id;
+                let (limited, is_slice) =
+                    (scans && !job.is_standing(), scans && claim.id != job.id);
+                // One slice per round, so that the other gateways get theirs.
+                if !has_room(&self.slots, job.id, claim, limited) || (is_slice && has_slice) {
                     continue;
                 }
+                has_slice |= is_slice;
                 let (shared, stop) = (Arc::clone(&self.shared), self.stop.child_token());
                 let gauge = (shared.metrics.tasks).with_label_values(&[job.record.spec.kind()]);
                 gauge.inc();
@@ -345,7 +376,7 @@ impl Dispatcher {
         let is_obsolete = |row: JobId| {
             let standing = row.0 >> 56 != 0;
             let id = JobId(if standing {
-                row.0
+                job_of(row).0
             } else {
                 row.0 % SUBMITTED_END
             });

@@ -6,11 +6,16 @@ use enfilade_core::api::root::Bucket;
 use enfilade_core::api::work::{ScanCursor, ScanPage, ScanQuery, ScannedVersion};
 use parking_lot::Mutex;
 
+use super::slices::{SLICE_MIN, Survey};
 use super::task::hold_counts;
-use super::{JobError, TaskContext, lanes};
+use super::{JobError, JobSpec, TaskContext, lanes};
+use crate::store::tier::pack::{PACKED_MAX, SLOTS};
 
 /// The most versions of one page. A task holds one page in memory.
 const PAGE: u32 = 1000;
+
+/// After this many failures in a row, the cause is not in the versions, and an attempt ends.
+const FAILURES_MAX: u32 = 32;
 
 /// A version to visit, with its index in the page and the result of the filter.
 type Selected<T> = (usize, ScannedVersion, T);
@@ -29,10 +34,11 @@ impl TaskContext {
     /// filter. `visit` runs concurrently for different keys, and from the newest version of a key.
     ///
     /// A visit that returns `Failed` is counted and passed. So is `Retry` in a standing job, whose
-    /// next pass repeats it.
+    /// next pass repeats it. A scan with much work gives parts of it to other gateways.
     ///
     /// # Errors
-    /// The first other error. The cursor is then just before that version.
+    /// The first other error, possibly after the later versions were visited. The cursor is then
+    /// just before that version.
     pub(crate) async fn scan<T: Send, F: Future<Output = Result<(), JobError>> + Send>(
         &self,
         buckets: Vec<(Bucket, String)>,
@@ -57,36 +63,36 @@ impl TaskContext {
         buckets.retain(|(bucket, _)| self.covers(bucket));
         buckets.sort_by(|a, b| (a.0.id, &a.1).cmp(&(b.0.id, &b.1)));
         buckets.dedup_by(|inner, outer| inner.0.id == outer.0.id && inner.1.starts_with(&outer.1));
-        for (bucket, prefix) in &buckets {
-            let cursor = self.position.lock().cursor.clone();
-            let mut after = match cursor {
-                Some(at) if at.bucket == bucket.id && at.key.starts_with(prefix) => Some(at),
-                Some(at) if (at.bucket, &at.key) > (bucket.id, prefix) => continue,
-                _ => None,
-            };
-            loop {
-                self.pace(0).await;
-                let query = ScanQuery {
-                    bucket: bucket.id,
-                    prefix: prefix.clone(),
-                    after,
-                    limit: PAGE,
-                    inline_min: options.inline_min,
-                };
-                let work = self.store().metadata.work();
-                let ScanPage { versions, next } = work.scan(self.partition, query).await?;
-                self.visit_page(bucket, versions, options.lanes, &select, &visit)
-                    .await?;
-                let Some(next) = next else {
-                    break;
-                };
-                self.advance(next.clone());
-                after = Some(next);
-                // An in-process client may never yield, and the lease is renewed on this task.
-                tokio::task::yield_now().await;
+        let start = || Pages::from_cursor(self, &buckets, options.inline_min);
+        let (mut pages, deferred) = (start(), Mutex::new(Deferred::default()));
+        // The bytes of work after which the rest is divided, once.
+        let mut until_division = Some(2 * SLICE_MIN);
+        while let Some((bucket, page)) = pages.next().await? {
+            let choices = Vec::from_iter(page.versions.iter().map(|it| select(bucket, it)));
+            let chosen = page.versions.iter().zip(&choices);
+            let chosen = chosen.filter(|(_, choice)| choice.is_some());
+            let bytes = chosen.fold(0, |sum, (it, _)| weight(it).saturating_add(sum));
+            until_division = until_division.map(|left| left.saturating_sub(bytes));
+            if until_division.take_if(|left| *left == 0).is_some()
+                && deferred.lock().cause.is_none()
+                && let Some(status) = self.may_divide().await?
+            {
+                let is_work = |bucket: &_, version: &_| select(bucket, version).is_some();
+                let survey = Box::pin(start().survey(&is_work)).await?;
+                Box::pin(self.divide(&status, survey)).await?;
+                pages = start();
+                continue;
+            }
+            let versions = page.versions.into_iter().zip(choices).collect();
+            self.visit_page(bucket, versions, options.lanes, &deferred, &visit)
+                .await?;
+            if let Some(next) = page.next.filter(|_| deferred.lock().cause.is_none()) {
+                self.advance(next);
             }
         }
-        Ok(())
+        let Deferred { cause, waiting, .. } = deferred.into_inner();
+        self.position.lock().state.waiting = waiting;
+        cause.map_or(Ok(()), Err)
     }
 
     fn advance(&self, cursor: ScanCursor) {
@@ -100,25 +106,25 @@ impl TaskContext {
     async fn visit_page<T: Send, F: Future<Output = Result<(), JobError>> + Send>(
         &self,
         bucket: &Bucket,
-        versions: Vec<ScannedVersion>,
+        versions: Vec<(ScannedVersion, Option<T>)>,
         width: usize,
-        select: &(impl Fn(&Bucket, &ScannedVersion) -> Option<T> + Send + Sync),
+        deferred: &Mutex<Deferred>,
         visit: &(impl Fn(Bucket, ScannedVersion, T) -> F + Send + Sync),
     ) -> Result<(), JobError> {
         let len = versions.len();
         // The position before each selected version, by index.
         let mut cursors = BTreeMap::new();
-        let mut choices = Vec::with_capacity(len);
-        for (index, version) in versions.iter().enumerate() {
-            let choice = select(bucket, version);
-            if choice.is_some() && index > 0 {
-                cursors.insert(index, versions[index - 1].cursor(bucket.id));
-            }
-            choices.push(choice);
+        for (index, pair) in (1..).zip(versions.windows(2)) {
+            cursors.extend(
+                pair[1]
+                    .1
+                    .as_ref()
+                    .map(|_| (index, pair[0].0.cursor(bucket.id))),
+            );
         }
-        cursors.extend(versions.last().map(|last| (len, last.cursor(bucket.id))));
+        cursors.extend(versions.last().map(|last| (len, last.0.cursor(bucket.id))));
         let mut keys: Vec<VecDeque<(usize, Selected<T>)>> = Vec::new();
-        for (index, (version, choice)) in versions.into_iter().zip(choices).enumerate() {
+        for (index, (version, choice)) in versions.into_iter().enumerate() {
             let Some(choice) = choice else {
                 continue;
             };
@@ -132,6 +138,8 @@ impl TaskContext {
             }
         }
         let held = &Mutex::new(BTreeMap::new());
+        // The index that the cursor must not pass.
+        let limit = &Mutex::new(deferred.lock().cause.as_ref().map_or(len, |_| 0));
         let step = |(index, version, choice): Selected<T>| {
             let key = version.key.clone();
             let work = visit(bucket.clone(), version, choice);
@@ -139,11 +147,16 @@ impl TaskContext {
                 let visit = async { self.settle(&bucket.name, &key, work.await) };
                 let (result, counts) = hold_counts(visit).await;
                 held.lock().insert(index, counts);
-                result
+                if result.is_err() {
+                    let mut limit = limit.lock();
+                    *limit = index.min(*limit);
+                }
+                deferred.lock().absorb(&self.job.record.spec, result)
             }
         };
         let mut counted = 0;
         let reached = |index: usize| {
+            let index = index.min(*limit.lock());
             if let Some(cursor) = cursors.remove(&index) {
                 self.advance(cursor);
                 self.progress(|progress| {
@@ -154,6 +167,11 @@ impl TaskContext {
                 });
                 counted = index;
             }
+        };
+        let packs = self.packs();
+        let width = |(_, version, _): &Selected<T>| match packs {
+            true if version.record.len < PACKED_MAX => SLOTS,
+            _ => width,
         };
         lanes::run(keys, len, width, &self.stop, step, reached).await
     }
@@ -168,7 +186,125 @@ impl TaskContext {
                 self.count_failure(&format!("{bucket}/{key}"), &cause);
                 Ok(())
             }
+            Err(JobError::Waiting(_)) if self.job.is_standing() => {
+                self.skip("left for a later pass, because the provider is restoring it");
+                Ok(())
+            }
             result => result,
         }
+    }
+}
+
+/// The work of a version, in bytes. Even an empty one takes requests.
+fn weight(version: &ScannedVersion) -> u64 {
+    version.record.len.max(16 << 10)
+}
+
+/// The visits that the scan has gone past, and must repeat. Its cursor stays before the first.
+#[derive(Default)]
+struct Deferred {
+    /// The first failure, or else the first wait.
+    cause: Option<JobError>,
+    waiting: u64,
+    /// The failures since the last success.
+    failures: u32,
+}
+
+impl Deferred {
+    /// Returns an error only if it must end the attempt. A move passes failures too, because its
+    /// next attempt selects only what is left.
+    fn absorb(&mut self, spec: &JobSpec, result: Result<(), JobError>) -> Result<(), JobError> {
+        let is_move = matches!(spec, JobSpec::Move { dry_run: false, .. });
+        match result {
+            Ok(()) => self.failures = 0,
+            Err(error @ JobError::Waiting(_)) => {
+                self.waiting += 1;
+                self.cause.get_or_insert(error);
+            }
+            Err(error @ JobError::Retry(_)) if is_move && self.failures < FAILURES_MAX => {
+                self.failures += 1;
+                if !matches!(self.cause, Some(JobError::Retry(_))) {
+                    self.cause = Some(error);
+                }
+            }
+            Err(error) => return Err(error),
+        }
+        Ok(())
+    }
+}
+
+/// The pages of a task, from its cursor to its end.
+struct Pages<'a> {
+    task: &'a TaskContext,
+    /// The prefixes that have not been read to their end, in order.
+    rest: &'a [(Bucket, String)],
+    after: Option<ScanCursor>,
+    end: Option<ScanCursor>,
+    inline_min: u64,
+}
+
+impl<'a> Pages<'a> {
+    fn from_cursor(task: &'a TaskContext, rest: &'a [(Bucket, String)], inline_min: u64) -> Self {
+        let position = task.position.lock();
+        Self {
+            task,
+            rest,
+            after: position.cursor.clone(),
+            end: position.state.end.clone(),
+            inline_min,
+        }
+    }
+
+    async fn next(&mut self) -> Result<Option<(&'a Bucket, ScanPage)>, JobError> {
+        while let Some(((bucket, prefix), later)) = self.rest.split_first() {
+            let after = match &self.after {
+                Some(at) if at.bucket == bucket.id && at.key.starts_with(prefix) => Some(at),
+                Some(at) if (at.bucket, &at.key) > (bucket.id, prefix) => {
+                    self.rest = later;
+                    continue;
+                }
+                _ => None,
+            };
+            let query = ScanQuery {
+                bucket: bucket.id,
+                prefix: prefix.clone(),
+                after: after.cloned(),
+                limit: PAGE,
+                inline_min: self.inline_min,
+            };
+            // An in-process client may never yield, and the lease is renewed on this task.
+            tokio::task::yield_now().await;
+            self.task.pace(0).await;
+            let work = self.task.store().metadata.work();
+            let mut page = work.scan(self.task.partition, query).await?;
+            match &page.next {
+                Some(next) => self.after = Some(next.clone()),
+                None => self.rest = later,
+            }
+            if let Some(end) = &self.end {
+                let is_within = |key: &String| (bucket.id, key) < (end.bucket, &end.key);
+                let within = page.versions.partition_point(|it| is_within(&it.key));
+                let passes = page.next.as_ref().is_some_and(|next| !is_within(&next.key));
+                if within < page.versions.len() || passes {
+                    page.versions.truncate(within);
+                    (page.next, self.rest) = (None, &[]);
+                }
+            }
+            return Ok(Some((bucket, page)));
+        }
+        Ok(None)
+    }
+
+    async fn survey(
+        mut self,
+        is_work: &(dyn Fn(&Bucket, &ScannedVersion) -> bool + Sync),
+    ) -> Result<Survey, JobError> {
+        let mut survey = Survey::default();
+        while let Some((bucket, page)) = self.next().await? {
+            for version in page.versions.iter().filter(|it| is_work(bucket, it)) {
+                survey.add(ScanCursor::before(bucket.id, &version.key), weight(version));
+            }
+        }
+        Ok(survey)
     }
 }

@@ -6,9 +6,10 @@ use enfilade_core::api::command::GroupTime;
 use enfilade_core::api::work::{JobId, Queue, Task, WorkStatus};
 use enfilade_placement::PartitionId;
 
+use super::aside::{Aside, first_untried};
 use super::catalog::Job;
-use super::state::{BACKOFF_MAX, TaskState};
-use super::{JobSpec, JobState, Shape};
+use super::state::{BACKOFF_MAX, TaskState, WAIT_MAX};
+use super::{JobSpec, JobState, Shape, slices};
 
 /// The number of passes of a standing scan per day.
 const PASSES_PER_DAY: u32 = 24;
@@ -32,7 +33,7 @@ const ENDED_PERIOD: Duration = Duration::from_secs(60);
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) struct Claim {
     pub(super) partition: PartitionId,
-    /// The job's id, or its [`Job::closing_id`].
+    /// The job's id, that of a slice, or its [`Job::closing_id`].
     pub(super) id: JobId,
     /// The fence as it was read.
     pub(super) fence: u64,
@@ -70,14 +71,14 @@ pub(super) fn period(spec: &JobSpec, day: Duration, tight: bool) -> Duration {
         // A pass follows each decision of the watermarks.
         JobSpec::Spill => Duration::MAX,
         JobSpec::Inline if tight => (day / TIGHT_PASSES_PER_DAY).max(PERIOD_MIN),
-        JobSpec::Inline => day,
+        JobSpec::Inline | JobSpec::Repack { .. } => day,
         _ => period,
     }
 }
 
 /// The error with which a task has failed its job.
 pub(super) fn failure(id: JobId, partitions: &[WorkStatus]) -> Option<String> {
-    let tasks = partitions.iter().filter_map(|one| one.task(id));
+    let tasks = partitions.iter().flat_map(|one| slices::rows(one, id));
     let mut done = tasks.filter(|task| task.done);
     done.find_map(|task| TaskState::of(task).error)
 }
@@ -85,7 +86,7 @@ pub(super) fn failure(id: JobId, partitions: &[WorkStatus]) -> Option<String> {
 /// Whether all tasks of a job are done.
 pub(super) fn is_complete(id: JobId, shape: Shape, partitions: &[WorkStatus]) -> bool {
     let mut own = partitions_of(shape, partitions).iter();
-    own.all(|one| one.task(id).is_some_and(|task| task.done))
+    own.all(|one| one.task(id).is_some() && slices::rows(one, id).all(|task| task.done))
 }
 
 /// The tasks of a running job that nobody holds and that have work.
@@ -95,14 +96,34 @@ pub(super) fn due(job: &Job, shape: Shape, timing: Timing, all: &[WorkStatus]) -
         return claim.into_iter().collect();
     }
     let is_due = |partition: &WorkStatus| match (shape, partition.task(job.id)) {
-        (Shape::Drain(queue), _) => has_due_entry(queue, timing.min_age, partition, all),
+        (Shape::Drain(queue), _) => {
+            has_due_entry(queue, timing.min_age, partition, all)
+                || until_retry(job, queue, partition).is_zero()
+        }
+        (_, Some(task)) if task.done && is_divided(job, partition) => false,
         (_, Some(task)) if task.done => {
             job.is_standing() && until_next_pass(job, task, timing, partition).is_zero()
         }
         _ => true,
     };
     let due = partitions_of(shape, all).iter().filter(|one| is_due(one));
-    due.filter_map(|one| free(one, job.id)).collect()
+    let slices = all.iter().flat_map(|one| {
+        slices::unfinished(one, job.id).filter_map(move |slice| free(one, slice.job))
+    });
+    due.filter_map(|one| free(one, job.id))
+        .chain(slices)
+        .collect()
+}
+
+/// Whether a job has unfinished slices in the partition.
+pub(super) fn is_divided(job: &Job, partition: &WorkStatus) -> bool {
+    slices::unfinished(partition, job.id).next().is_some()
+}
+
+/// The time until the entries that a queue has set aside are tried again.
+fn until_retry(job: &Job, queue: Queue, partition: &WorkStatus) -> Duration {
+    let aside = Aside::of(queue, partition);
+    aside.map_or(Duration::MAX, |it| it.rest(job.rules, partition.wall_ms))
 }
 
 /// The time after which a job may have a due task in a partition whose queues stay unchanged.
@@ -121,14 +142,14 @@ pub(super) fn rest(
     match (shape, task) {
         // A paused queue counts too, so that its metrics stay current.
         (Shape::Drain(queue), _) => {
-            let head = partition.queue(queue).and_then(|status| status.head);
-            head.map_or(Duration::MAX, |(_, since)| {
+            let rest = first_untried(queue, partition).map_or(Duration::MAX, |(_, since)| {
                 let age = Duration::from_millis(partition.now.0.saturating_sub(since.0));
                 timing.min_age.saturating_sub(age)
-            })
+            });
+            rest.min(until_retry(job, queue, partition))
         }
         _ if job.record.state == JobState::Paused => Duration::MAX,
-        _ if !job.is_standing() => Duration::ZERO,
+        _ if !job.is_standing() || is_divided(job, partition) => Duration::ZERO,
         (Shape::Single, _) if !first => Duration::MAX,
         (_, Some(task)) if task.done => until_next_pass(job, task, timing, partition),
         _ => Duration::ZERO,
@@ -150,9 +171,15 @@ fn until_next_pass(job: &Job, task: &Task, timing: Timing, partition: &WorkStatu
 fn free(partition: &WorkStatus, id: JobId) -> Option<Claim> {
     let task = partition.task(id);
     let is_busy = task.is_some_and(|task| {
-        let wait = (TaskState::of(task).retry_at_ms).saturating_sub(partition.wall_ms);
+        let state = TaskState::of(task);
+        let wait = state.retry_at_ms.saturating_sub(partition.wall_ms);
+        let longest = if state.waiting > 0 {
+            WAIT_MAX
+        } else {
+            BACKOFF_MAX
+        };
         // A longer wait is the error of a clock.
-        task.is_leased(partition.now) || (1..=2 * BACKOFF_MAX.as_millis()).contains(&wait.into())
+        task.is_leased(partition.now) || (1..=2 * longest.as_millis()).contains(&wait.into())
     });
     (!is_busy).then(|| Claim {
         partition: partition.partition,
@@ -166,11 +193,19 @@ fn free(partition: &WorkStatus, id: JobId) -> Option<Claim> {
 }
 
 fn has_due_entry(queue: Queue, age: Duration, partition: &WorkStatus, all: &[WorkStatus]) -> bool {
-    let Some(status) = partition.queue(queue) else {
-        return false;
-    };
     let is_due = |(_, since): (u64, _)| is_entry_due(queue, since, age, partition);
-    status.head.is_some_and(is_due) && !status.waits(all)
+    first_untried(queue, partition).is_some_and(is_due) && !awaits_ancestor(queue, partition, all)
+}
+
+/// Whether the partition that this one was split from has yet to try earlier entries. Those that
+/// it has set aside hold up only their own keys.
+fn awaits_ancestor(queue: Queue, partition: &WorkStatus, all: &[WorkStatus]) -> bool {
+    let after = partition.queue(queue).and_then(|status| status.after);
+    after.is_some_and(|(ancestor, last)| {
+        let ancestor = all.iter().find(|status| status.partition == ancestor);
+        let first = ancestor.and_then(|status| first_untried(queue, status));
+        first.is_some_and(|(sequence, _)| sequence <= last)
+    })
 }
 
 /// Whether an entry is old enough. Garbage also waits for the manifest changes queued with it or
@@ -188,7 +223,7 @@ pub(super) fn is_entry_due(
         _ => [None, None],
     };
     let earlier = earlier.into_iter().flatten();
-    let mut pending = earlier.filter_map(|queue| partition.queue(queue)?.head);
+    let mut pending = earlier.filter_map(|queue| first_untried(queue, partition));
     Duration::from_millis(partition.now.0.saturating_sub(since.0)) >= min_age
         && pending.all(|(_, oldest)| since < oldest)
 }

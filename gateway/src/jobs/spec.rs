@@ -149,6 +149,18 @@ pub enum JobSpec {
         /// Whether locks and encryption that cannot be kept are given up.
         accept_loss: bool,
     },
+    /// Audits a tier by its stored checksums and a few downloads.
+    Sample {
+        /// The tier.
+        tier: RemoteId,
+        /// Whether to replace damaged copies.
+        repair: bool,
+    },
+    /// Standing: rewrites the packs of a tier without their deleted members.
+    Repack {
+        /// The tier.
+        tier: RemoteId,
+    },
 }
 
 /// The direction of a [`JobSpec::Move`].
@@ -172,6 +184,7 @@ impl JobSpec {
             Self::Move { .. }
             | Self::Rules { .. }
             | Self::Audit { .. }
+            | Self::Sample { .. }
             | Self::Backfill { .. }
             | Self::MoveInline { .. }
             | Self::Reencode { .. }
@@ -187,8 +200,49 @@ impl JobSpec {
             | Self::ImportPreview { .. }
             | Self::SpillPreview { .. }
             | Self::Watermarks
+            | Self::Repack { .. }
             | Self::Safeguards => Shape::Single,
         })
+    }
+
+    /// Whether its scan moves so many bytes that several gateways should share a partition.
+    pub(super) const fn divides(&self) -> bool {
+        matches!(
+            self,
+            Self::Move { dry_run: false, .. }
+                | Self::Rules { dry_run: false, .. }
+                | Self::Audit { deep: true, .. }
+                | Self::Lifecycle
+                | Self::Tiering
+        )
+    }
+
+    /// Whether it writes copies to tiers, or deletes them there.
+    pub(super) const fn writes_to_tiers(&self) -> bool {
+        matches!(
+            self,
+            Self::Move {
+                dry_run: false,
+                action: MoveAction::Premigrate | MoveAction::Migrate,
+                ..
+            } | Self::Rules { dry_run: false, .. }
+                | Self::Lifecycle
+                | Self::Tiering
+                | Self::Spill
+                | Self::Queue(Queue::Placement | Queue::Garbage(_))
+        )
+    }
+
+    /// Whether it may use the bandwidth of a remote.
+    pub(super) fn transfers_with(&self, remote: RemoteId) -> bool {
+        let transfers = self.divides()
+            || matches!(
+                self,
+                Self::Spill
+                    | Self::Repack { .. }
+                    | Self::Queue(Queue::Placement | Queue::Recalls | Queue::Replication(_))
+            );
+        transfers && self.remote().is_none_or(|own| own == remote)
     }
 
     /// The fixed id of a standing job; `None` for a job that is submitted and ends.
@@ -209,6 +263,7 @@ impl JobSpec {
             Self::Queue(Queue::Extraction) => (13, 0),
             Self::Queue(Queue::ExtractionRetries) => (14, 0),
             Self::Safeguards => (16, 0),
+            Self::Repack { tier } => (17, tier.0),
             _ => return None,
         };
         // Remote ids are random, so 56 of their bits tell them apart.
@@ -224,7 +279,8 @@ impl JobSpec {
                 MoveAction::Recall => "recall",
             },
             Self::Rules { .. } => "rules",
-            Self::Audit { .. } => "audit",
+            Self::Audit { .. } | Self::Sample { .. } => "audit",
+            Self::Repack { .. } => "repack",
             Self::Sweep { .. } => "sweep",
             Self::Recover { .. } => "recover",
             Self::Import { .. } | Self::ImportPreview { .. } => "import",
@@ -294,6 +350,8 @@ impl JobSpec {
         match self {
             Self::Move { tier, .. } | Self::SpillPreview { tier, .. } => *tier,
             Self::Audit { tier: remote, .. }
+            | Self::Sample { tier: remote, .. }
+            | Self::Repack { tier: remote }
             | Self::Sweep { tier: remote, .. }
             | Self::Recover { tier: remote, .. }
             | Self::Import { source: remote, .. }

@@ -4,8 +4,11 @@ use std::fmt::Display;
 use std::time::Duration;
 
 use bytes::Bytes;
-use enfilade_core::api::work::Task;
+use enfilade_core::api::work::{ScanCursor, TASK_STATE_MAX, Task};
 use serde::{Deserialize, Serialize};
+
+use super::aside::Aside;
+use super::bill::Estimate;
 
 /// With [`TEXT_MAX`], keeps a state below the row's limit of 32 KiB: JSON at most doubles the 21
 /// texts to 14,700 bytes, and the largest checkpoint takes 16,384 in hex.
@@ -25,6 +28,9 @@ pub(super) const BACKOFF_MIN: Duration = Duration::from_millis(500);
 
 /// The longest delay between the attempts of a task.
 pub(super) const BACKOFF_MAX: Duration = Duration::from_secs(30);
+
+/// The longest delay between two looks at a provider's restore. Each look is a billed request.
+pub(super) const WAIT_MAX: Duration = Duration::from_secs(15 * 60);
 
 /// The counters of a task or a job. Work that is repeated after a crash may be counted twice.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -153,6 +159,22 @@ pub(super) struct TaskState {
     pub(super) rules: u64,
     /// The fence of the last holder that gave up its lease.
     pub(super) released: u64,
+    /// The versions of a scan whose restore at the provider had not finished in the last attempt.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) waiting: u64,
+    /// The first key after a slice.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) end: Option<ScanCursor>,
+    /// The entries of a queue that were set aside.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) aside: Option<Aside>,
+    /// The charges that a dry run expects.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) estimate: Estimate,
+}
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
 }
 
 impl TaskState {
@@ -168,8 +190,17 @@ impl TaskState {
             ..self.clone()
         };
         bounded.progress.add(&self.progress);
-        let json = serde_json::to_vec(&bounded);
-        json.expect("the state has only strings and numbers").into()
+        loop {
+            let json = serde_json::to_vec(&bounded);
+            let json = json.expect("the state has only strings and numbers");
+            let causes = bounded.aside.as_mut().map(|aside| &mut aside.causes);
+            if json.len() <= TASK_STATE_MAX
+                || (causes.and_then(|causes| causes.pop_last()).is_none()
+                    && bounded.progress.notes.pop().is_none())
+            {
+                return json.into();
+            }
+        }
     }
 
     /// Records progress, which ends the backoff.
@@ -179,8 +210,13 @@ impl TaskState {
 
     /// Records a failed attempt, and schedules the next one.
     pub(super) fn back_off(&mut self, cause: &str, now_ms: u64) {
-        let delay = (BACKOFF_MIN * (1 << self.retries.min(16))).min(BACKOFF_MAX);
         self.error = Some(printable(cause));
+        self.delay(BACKOFF_MAX, now_ms);
+    }
+
+    /// Schedules the next attempt, each time twice as late.
+    pub(super) fn delay(&mut self, longest: Duration, now_ms: u64) {
+        let delay = (BACKOFF_MIN * (1 << self.retries.min(16))).min(longest);
         self.retries = self.retries.saturating_add(1);
         self.retry_at_ms = now_ms + delay.as_millis() as u64;
     }

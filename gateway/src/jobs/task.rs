@@ -16,13 +16,16 @@ use enfilade_placement::{BucketId, PartitionId, RequestId};
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
+use super::batch::Batches;
 use super::catalog::Job;
 use super::execution::WIND_DOWN;
 use super::runner::Shared;
 use super::state::{CHECKPOINT_MAX, TaskState};
 use super::{JobError, JobSpec, Progress, Shape};
 use crate::jobs::extractor::Extractor;
+use crate::store::remotes::Remote;
 use crate::store::targets::Targets;
+use crate::store::tier::takes_packs;
 use crate::store::{Change, Fence, Store, StoreError, Write};
 
 /// The duration of a lease, in partition time.
@@ -80,6 +83,7 @@ pub(crate) struct TaskContext {
     pub(super) storing: tokio::sync::Mutex<()>,
     /// The volumes to which the task moves blobs.
     pub(super) targets: Targets,
+    pub(super) batches: Batches,
 }
 
 impl TaskContext {
@@ -93,6 +97,19 @@ impl TaskContext {
 
     pub(crate) const fn id(&self) -> JobId {
         self.job.id
+    }
+
+    /// Whether the task serves a queue that all tiers share.
+    pub(crate) const fn shares_queue(&self) -> bool {
+        matches!(self.shape, Shape::Drain(queue) if queue.remote().is_none())
+    }
+
+    /// Whether the task may fill or erase packs, for which it visits many small versions at once.
+    pub(super) fn packs(&self) -> bool {
+        let (store, spec) = (self.store(), &self.job.record.spec);
+        let concerns = |tier: &Arc<Remote>| spec.remote().is_none_or(|id| id == tier.id);
+        let mut tiers = store.remotes.all().into_iter().filter(concerns);
+        spec.writes_to_tiers() && tiers.any(|tier| takes_packs(store, &tier))
     }
 
     /// The storage classes and pools.
@@ -227,7 +244,11 @@ impl TaskContext {
         change: Change<'_>,
     ) -> Result<Outcome, JobError> {
         let fence = Some(Fence {
-            job: self.job.id,
+            job: if self.is_slice() {
+                self.row
+            } else {
+                self.job.id
+            },
             // Only a scan stays within the partition that holds its lease.
             lease: (self.shape == Shape::Scan).then_some(self.fence),
         });
@@ -269,6 +290,18 @@ impl TaskContext {
                 state.checkpoint = checkpoint;
                 state.clear_error();
             }
+        }
+        self.persist(Lease::Renew, None).await
+    }
+
+    /// Like [`Self::save`], for visits that share the checkpoint.
+    pub(crate) async fn revise(
+        &self,
+        change: impl FnOnce(&[u8]) -> Vec<u8>,
+    ) -> Result<(), JobError> {
+        {
+            let checkpoint = &mut self.position.lock().state.checkpoint;
+            *checkpoint = hex::encode(change(&hex::decode(&checkpoint).unwrap_or_default()));
         }
         self.persist(Lease::Renew, None).await
     }

@@ -224,4 +224,7 @@ pub enum TierError {
     /// The remote responds, but the copy is missing, truncated or altered.
     #[error("{0}")]
     Damaged(String),
+    /// The copy is archived, and must be restored first (S3: 403).
+    #[error("{0}")]
+    Offline(String),
 }

@@ -78,7 +78,7 @@ impl Handler for LifecycleJob {
         let select = |bucket: &Bucket, version: &ScannedVersion| pass.select(bucket, version);
         let visit = |bucket, version, ()| pass.visit(bucket, version);
         task.scan(prefixes, select, visit).await?;
-        for bucket in buckets() {
+        for bucket in buckets().filter(|_| !task.is_slice()) {
             pass.abort_uploads(bucket).await?;
         }
         Ok(())

@@ -10,6 +10,7 @@ use enfilade_core::api::residency::RemoteId;
 use enfilade_core::api::work::Queue;
 use enfilade_core::testing::Turn;
 use enfilade_core::testing::pace;
+use enfilade_gateway::jobs::JobReport;
 use enfilade_iam::{User, directory};
 use http::{Request, Response};
 use http_body_util::{BodyExt as _, Empty};
@@ -29,15 +30,21 @@ const QUEUE: Queue = Queue::Notifications(RemoteId(1));
 /// A webhook that responds with `status`, and keeps the records that it accepts.
 struct Webhook {
     status: AtomicU16,
+    /// The events of this key get the status 500.
+    refused: Mutex<&'static str>,
     records: Mutex<Vec<Value>>,
 }
 
 impl Webhook {
     async fn receive(&self, request: Request<Incoming>) -> Response<Empty<Bytes>> {
         let body = request.into_body().collect().await.unwrap().to_bytes();
-        let status = self.status.load(Ordering::SeqCst);
+        let document: Value = serde_json::from_slice(&body).unwrap();
+        let key = &document["Records"][0]["s3"]["object"]["key"];
+        let status = match key == *self.refused.lock().unwrap() {
+            true => 500,
+            false => self.status.load(Ordering::SeqCst),
+        };
         if status == 200 {
-            let document: Value = serde_json::from_slice(&body).unwrap();
             self.records
                 .lock()
                 .unwrap()
@@ -70,6 +77,7 @@ async fn start() -> (Cluster, Client, Arc<Webhook>) {
     let url = format!("http://{}/events", listener.local_addr().unwrap());
     let webhook = Arc::new(Webhook {
         status: AtomicU16::new(200),
+        refused: Mutex::default(),
         records: Mutex::default(),
     });
     let shared = Arc::clone(&webhook);
@@ -181,6 +189,44 @@ async fn events_outlast_an_outage_but_not_a_rejection() {
     webhook.status.store(200, Ordering::SeqCst);
     assert_eq!(cluster.drain(QUEUE).await.failed, 1);
     assert_eq!(webhook.all("/s3/object/key"), ["in/late"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_event_that_fails_delays_only_the_later_ones_of_its_key_even_after_a_crash() {
+    let (cluster, client, webhook) = start().await;
+    client.send(subscribe("HOOK")).await.expect(200);
+    *webhook.refused.lock().unwrap() = "in/bad";
+    client.put("/bucket/in/bad", "").await.expect(200);
+    for number in 0..300 {
+        let path = format!("/bucket/in/{number}");
+        client.put(&path, "").await.expect(200);
+    }
+    let holds = |count| {
+        move |job: &JobReport| {
+            job.backlog
+                .is_some_and(|it| (it.entries, it.set_aside) == (count, count))
+        }
+    };
+    let job = cluster.queue_until(QUEUE, holds(1)).await;
+    assert_eq!((job.objects, job.backlog.unwrap().failing), (300, 1));
+    cluster.kill_jobs();
+    client.delete("/bucket/in/bad").await.expect(204);
+    client.put("/bucket/in/last", "").await.expect(200);
+    cluster.metadata.advance(std::time::Duration::from_secs(20));
+    cluster.queue_until(QUEUE, holds(2)).await;
+    *webhook.refused.lock().unwrap() = "";
+    client.put("/bucket/in/bad", "").await.expect(200);
+    cluster.drain(QUEUE).await;
+    assert_eq!(
+        webhook.all("/s3/object/key")[300..],
+        ["in/last", "in/bad", "in/bad", "in/bad"]
+    );
+    let events = [
+        "ObjectCreated:Put",
+        "ObjectRemoved:Delete",
+        "ObjectCreated:Put",
+    ];
+    assert_eq!(webhook.all("/eventName")[301..], events);
 }
 
 #[tokio::test(start_paused = true)]

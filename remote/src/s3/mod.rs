@@ -7,6 +7,7 @@
 mod listing;
 mod request;
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -21,12 +22,13 @@ use quick_xml::escape::escape;
 
 pub use self::listing::{Cursor, Entry, Page};
 use self::listing::{Listing, malformed};
+pub(crate) use self::request::PATH;
 pub use self::request::content_md5;
 use self::request::{Request, invalid};
 use crate::endpoint::key_prefix;
 use crate::error::printable;
 use crate::transport::{ACCEPT_MARKERS, Transport, exactly, retry_config};
-use crate::{ByteStream, Credentials, Endpoint, Location, RemoteError};
+use crate::{ByteStream, Credentials, Endpoint, Location, Meter, Options, RemoteError};
 
 /// Some stores copy all parts before they complete an upload.
 const COMPLETE_TIMEOUT: Duration = Duration::from_secs(600);
@@ -50,17 +52,26 @@ pub struct S3Client {
 impl S3Client {
     /// Creates the client, without a request.
     pub fn open(endpoint: &Endpoint, credentials: &Credentials) -> Result<Self, RemoteError> {
-        endpoint.validate()?;
+        Self::open_with(endpoint, credentials, &Options::default(), Meter::default())
+    }
+
+    /// Like [`Self::open`], with options and a meter.
+    pub fn open_with(
+        endpoint: &Endpoint,
+        credentials: &Credentials,
+        options: &Options,
+        meter: Meter,
+    ) -> Result<Self, RemoteError> {
         let Location::S3 { bucket, prefix } = &endpoint.location else {
             let text = "a remote bucket needs an s3:// URL";
             return Err(RemoteError::Rejected(text.to_owned()));
         };
-        let transport = Transport::new(endpoint)?;
+        let transport = Transport::new(endpoint, options, meter)?;
         Ok(Self {
             credentials: credentials.for_s3(endpoint.s3_region(), &transport)?,
             transport,
             location: endpoint.location.to_string(),
-            url: endpoint.s3_url(bucket),
+            url: endpoint.s3_url(bucket, options),
             prefix: key_prefix(prefix),
             region: endpoint.s3_region().to_owned(),
             retries: retry_config().max_retries,
@@ -254,6 +265,10 @@ impl S3Client {
         if if_match.zip(etag).is_some_and(|(want, got)| want != got) {
             return changed("its ETag has changed");
         }
+        let len = range
+            .as_ref()
+            .map_or(u64::MAX, |range| range.end - range.start);
+        let body = self.transport.meter.limit(body, len);
         let Some(range) = range else {
             return Ok((head.headers, body));
         };
@@ -365,6 +380,32 @@ impl S3Client {
             .query("partNumber", number.to_string().as_str())
             .query("uploadId", upload);
         request.headers(headers).body(body).await.finish().await
+    }
+
+    /// The unquoted ETags of an upload's parts, by number.
+    pub async fn parts(
+        &self,
+        key: &str,
+        upload: &str,
+    ) -> Result<BTreeMap<u32, String>, RemoteError> {
+        let mut parts = BTreeMap::new();
+        loop {
+            let before = parts.len();
+            let after = parts
+                .last_key_value()
+                .map(|(number, _)| u32::to_string(number));
+            let request = Request::object(self, Method::GET, key).query("uploadId", upload);
+            let request = request.query("part-number-marker", after.as_deref());
+            let (_, root) = request.xml(&["ListPartsResult"]).await?;
+            parts.extend(root.all("Part").filter_map(|part| {
+                let number = part.get("PartNumber")?.parse().ok()?;
+                let etag = part.get("ETag")?.trim_matches('"').to_owned();
+                (1..=10_000).contains(&number).then_some((number, etag))
+            }));
+            if root.get("IsTruncated") != Some("true") || parts.len() == before {
+                return Ok(parts);
+            }
+        }
     }
 
     /// Completes an upload from the ETags of parts 1, 2 and so on. Returns the unquoted ETag.

@@ -10,6 +10,7 @@ use aws_sigv4::sign::v4::SigningParams;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use http::header::{ACCEPT_ENCODING, CONTENT_ENCODING};
 use http::{HeaderMap, HeaderValue, Method, Response};
 use md5::{Digest as _, Md5};
 use object_store::PutPayload;
@@ -28,7 +29,7 @@ const QUERY: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'.')
     .remove(b'_')
     .remove(b'~');
-const PATH: &AsciiSet = &QUERY.remove(b'/');
+pub(crate) const PATH: &AsciiSet = &QUERY.remove(b'/');
 
 /// The longest document of a subresource. Those of locks and encryption have a few lines.
 const SUBRESOURCE_MAX: usize = 64 << 10;
@@ -173,11 +174,30 @@ impl<'a> Request<'a> {
     }
 
     async fn attempt(&self) -> Result<Response<ByteStream>, RemoteError> {
+        let response = self.exchange(false).await?;
+        // Google decompresses such an object, unless the client accepts it as it is stored.
+        let stored = response.headers().get("x-goog-stored-content-encoding");
+        let is_transcoded = matches!(self.method, Method::GET | Method::HEAD)
+            && stored.is_some_and(|encoding| encoding == "gzip")
+            && !response.headers().contains_key(CONTENT_ENCODING);
+        match is_transcoded {
+            true => self.exchange(true).await,
+            false => Ok(response),
+        }
+    }
+
+    async fn exchange(&self, accepts_gzip: bool) -> Result<Response<ByteStream>, RemoteError> {
+        let meter = &self.client.transport.meter;
+        meter.admit(self.body.content_length()).await;
         let mut request = HttpRequest::new(self.body.clone().into());
         *request.method_mut() = self.method.clone();
         *request.uri_mut() = self.url.parse().map_err(|error| invalid(&error))?;
         *request.headers_mut() = self.headers.clone();
         self.sign(&mut request).await?;
+        if accepts_gzip {
+            let gzip = HeaderValue::from_static("gzip");
+            request.headers_mut().insert(ACCEPT_ENCODING, gzip);
+        }
         match self.client.transport.send(request, self.patience).await? {
             Reply::Success(response) => Ok(response),
             // A body that stalled or was corrupted on the way gets the status 400.

@@ -7,43 +7,59 @@ use object_store::aws::AmazonS3Builder;
 use object_store::azure::{AzureConfigKey, MicrosoftAzureBuilder};
 use object_store::gcp::GoogleCloudStorageBuilder;
 
-use super::expiry::TierTransport;
+use super::provider::{Provider, TierTransport};
 use crate::error::root_cause;
 use crate::transport::{Transport, retry_config};
-use crate::{Credentials, Endpoint, RemoteError};
+use crate::{Credentials, Endpoint, Options, RemoteError};
 
-type Store = Result<Arc<dyn ObjectStore>, RemoteError>;
+type Store = Result<(Arc<dyn ObjectStore>, Provider), RemoteError>;
 
 fn rejected(text: &str) -> RemoteError {
     RemoteError::Rejected(text.to_owned())
 }
 
-pub(super) fn s3(endpoint: &Endpoint, bucket: &str, credentials: &Credentials) -> Store {
-    let transport = Transport::new(endpoint)?;
-    let builder = AmazonS3Builder::new()
+pub(super) fn s3(
+    (endpoint, options): (&Endpoint, &Options),
+    bucket: &str,
+    credentials: &Credentials,
+    transport: Transport,
+) -> Store {
+    let mut builder = AmazonS3Builder::new()
         .with_bucket_name(bucket)
         .with_region(endpoint.s3_region())
         // In this style, the endpoint is the complete URL of the bucket.
         .with_virtual_hosted_style_request(true)
-        .with_endpoint(endpoint.s3_url(bucket))
-        // Every write is read back, so a hash of the body would add only processor time.
+        .with_endpoint(endpoint.s3_url(bucket, options))
+        // The signature covers the body's checksum, so a second hash would add only processor time.
         .with_unsigned_payload(true)
         .with_disable_bulk_delete(true)
         .with_retry(retry_config());
-    let builder = match credentials.for_s3(endpoint.s3_region(), &transport)? {
-        Some(provider) => builder.with_credentials(provider),
+    if let Some(key) = &options.kms_key {
+        builder = builder.with_sse_kms_encryption(key);
+    }
+    let keys = credentials.for_s3(endpoint.s3_region(), &transport)?;
+    let builder = match &keys {
+        Some(provider) => builder.with_credentials(Arc::clone(provider)),
         None => builder.with_skip_signature(true),
     };
-    match builder
+    let store = builder
         .with_http_connector(TierTransport(transport))
-        .build()
-    {
-        Ok(store) => Ok(Arc::new(store)),
-        Err(error) => Err(rejected(&root_cause(&error))),
-    }
+        .build();
+    let store = store.map_err(|error| rejected(&root_cause(&error)))?;
+    let provider = Provider::S3 {
+        keys,
+        region: endpoint.s3_region().to_owned(),
+        bucket: bucket.to_owned(),
+    };
+    Ok((Arc::new(store), provider))
 }
 
-pub(super) fn gcs(endpoint: &Endpoint, bucket: &str, credentials: &Credentials) -> Store {
+pub(super) fn gcs(
+    endpoint: &Endpoint,
+    bucket: &str,
+    credentials: &Credentials,
+    transport: Transport,
+) -> Store {
     let builder = GoogleCloudStorageBuilder::new();
     let builder = match credentials {
         // An empty token keeps the builder from looking for ambient credentials.
@@ -68,49 +84,74 @@ pub(super) fn gcs(endpoint: &Endpoint, bucket: &str, credentials: &Credentials) 
                 .unwrap_or("https://storage.googleapis.com"),
         )
         .with_retry(retry_config())
-        .with_http_connector(TierTransport(Transport::new(endpoint)?))
+        .with_http_connector(TierTransport(transport))
         .build();
     // The parser's error can quote the key.
     let invalid = "the Google credentials are not a readable JSON key of a service account";
-    Ok(Arc::new(store.map_err(|_| rejected(invalid))?))
+    let store = store.map_err(|_| rejected(invalid))?;
+    Ok((Arc::new(store), Provider::Google))
 }
 
-pub(super) fn azure(endpoint: &Endpoint, container: &str, credentials: &Credentials) -> Store {
+pub(super) fn azure(
+    endpoint: &Endpoint,
+    container: &str,
+    credentials: &Credentials,
+    transport: Transport,
+) -> Store {
+    let mut signature = String::new();
     let mut builder = match credentials {
         Credentials::Keys {
             access_key,
             secret_key,
-        } => MicrosoftAzureBuilder::new()
-            .with_account(access_key)
-            .with_access_key(secret_key),
+        } => {
+            let builder = MicrosoftAzureBuilder::new().with_account(access_key);
+            // An account key is base64 text, and a shared access signature is a query.
+            match secret_key.contains('&') {
+                true => {
+                    signature = format!("?{}", secret_key.trim_start_matches('?'));
+                    builder.with_config(AzureConfigKey::SasKey, secret_key)
+                }
+                false => builder.with_access_key(secret_key),
+            }
+        }
         Credentials::Ambient => ambient_azure(),
         Credentials::None | Credentials::Secret(_) => {
             return Err(rejected(
-                "az:// needs the storage account as the access key, and its key as the secret key",
+                "az:// needs the storage account as the access key, and its key or a shared \
+                 access signature as the secret key",
             ));
         }
     };
     // The account becomes part of a host name and of a header.
     let account = builder.get_config_value(&AzureConfigKey::AccountName);
-    if !account
-        .is_some_and(|name| !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric()))
-    {
+    let account = account.unwrap_or_default();
+    if account.is_empty() || !account.chars().all(|c| c.is_ascii_alphanumeric()) {
         return Err(rejected(
             "the name of the storage account must consist of letters and digits; ambient \
              credentials take it from AZURE_STORAGE_ACCOUNT_NAME",
         ));
     }
-    if let Some(server) = endpoint.server() {
-        builder = builder.with_endpoint(server.to_owned());
+    let mut server = format!("https://{account}.blob.core.windows.net");
+    if let Some(own) = endpoint.server() {
+        own.clone_into(&mut server);
+        builder = builder.with_endpoint(server.clone());
     }
     let store = builder
         .with_container_name(container)
         .with_retry(retry_config())
-        .with_http_connector(TierTransport(Transport::new(endpoint)?))
+        .with_http_connector(TierTransport(transport))
         .build();
     // The decoder's error can quote a part of the key.
-    let invalid = "the Azure credentials are invalid; an account key is base64 text";
-    Ok(Arc::new(store.map_err(|_| rejected(invalid))?))
+    let invalid = "the Azure credentials are invalid; an account key is base64 text, and a \
+                   shared access signature looks like sv=...&sig=...";
+    let store = store.map_err(|_| rejected(invalid))?;
+    let provider = Provider::Azure {
+        keys: Arc::clone(store.credentials()),
+        account,
+        container: format!("{server}/{container}"),
+        signature,
+    };
+    Ok((Arc::new(store), provider))
 }
 
 /// Reads only the variables that select credentials, so that no other can move the tier.

@@ -1,9 +1,13 @@
 //! A tier: a place for objects whose names Enfilade chooses.
 
+mod archive;
 mod cloud;
 mod expiry;
 mod folder;
 mod marker;
+mod probe;
+mod provider;
+mod verify;
 
 use std::fmt;
 use std::ops::Range;
@@ -15,18 +19,23 @@ use futures::{StreamExt as _, TryStreamExt as _, future};
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
 use object_store::{
-    GetOptions, GetResultPayload, ObjectMeta, ObjectStore, ObjectStoreExt as _, PutPayload,
+    GetOptions, GetResultPayload, ObjectMeta, ObjectStore, ObjectStoreExt as _, PutOptions,
+    PutPayload,
 };
 use parking_lot::Mutex;
 
+pub use self::archive::Access;
+use self::archive::RESTORED;
 use self::expiry::Expiries;
 pub use self::expiry::Expiry;
 use self::folder::Folder;
 pub use self::marker::{MARKER, Marker};
+use self::provider::{Addition, Headers, Provider};
+pub use self::verify::{Seal, Stored};
 use crate::endpoint::key_prefix;
 use crate::error::{printable, root_cause};
-use crate::transport::{collect, exactly};
-use crate::{ByteStream, Credentials, Endpoint, Location, RemoteError};
+use crate::transport::{Transport, collect, exactly};
+use crate::{ByteStream, Checksum, Credentials, Endpoint, Location, Meter, Options, RemoteError};
 
 const MARKER_MAX: usize = 4096;
 /// The number of listed objects that one call returns.
@@ -54,6 +63,11 @@ pub struct TierStore {
     folder: Option<Folder>,
     expected: Option<u64>,
     expiries: Arc<Mutex<Expiries>>,
+    provider: Arc<Provider>,
+    options: Arc<Options>,
+    /// Whether the class of its data is offline.
+    archives: bool,
+    meter: Meter,
 }
 
 impl fmt::Debug for TierStore {
@@ -65,19 +79,33 @@ impl fmt::Debug for TierStore {
 impl TierStore {
     /// Creates the client, without a request.
     pub fn open(endpoint: &Endpoint, credentials: &Credentials) -> Result<Self, RemoteError> {
+        Self::open_with(endpoint, credentials, &Options::default(), Meter::default())
+    }
+
+    /// Like [`Self::open`], with options and a meter.
+    pub fn open_with(
+        endpoint: &Endpoint,
+        credentials: &Credentials,
+        options: &Options,
+        meter: Meter,
+    ) -> Result<Self, RemoteError> {
         endpoint.validate()?;
+        let transport = || Transport::new(endpoint, options, meter.clone());
         let rejected = |text: &str| RemoteError::Rejected(text.to_owned());
         let mut folder = None;
-        let (store, prefix) = match &endpoint.location {
-            Location::S3 { bucket, prefix } => {
-                (cloud::s3(endpoint, bucket, credentials)?, &**prefix)
-            }
-            Location::Gcs { bucket, prefix } => {
-                (cloud::gcs(endpoint, bucket, credentials)?, &**prefix)
-            }
-            Location::Azure { container, prefix } => {
-                (cloud::azure(endpoint, container, credentials)?, &**prefix)
-            }
+        let ((store, provider), prefix) = match &endpoint.location {
+            Location::S3 { bucket, prefix } => (
+                cloud::s3((endpoint, options), bucket, credentials, transport()?)?,
+                &**prefix,
+            ),
+            Location::Gcs { bucket, prefix } => (
+                cloud::gcs(endpoint, bucket, credentials, transport()?)?,
+                &**prefix,
+            ),
+            Location::Azure { container, prefix } => (
+                cloud::azure(endpoint, container, credentials, transport()?)?,
+                &**prefix,
+            ),
             Location::Folder(_) if *credentials != Credentials::None => {
                 return Err(rejected("a folder takes no credentials"));
             }
@@ -86,7 +114,7 @@ impl TierStore {
                 let store: Arc<dyn ObjectStore> = Arc::new(LocalFileSystem::new().with_fsync(true));
                 let root = root.to_str().and_then(|root| root.strip_prefix('/'));
                 let root = root.ok_or_else(|| rejected("a folder needs an absolute path"))?;
-                (store, root.trim_end_matches('/'))
+                ((store, Provider::Folder), root.trim_end_matches('/'))
             }
             Location::Webhook(_) => {
                 return Err(rejected(
@@ -102,6 +130,10 @@ impl TierStore {
             folder,
             expected: None,
             expiries: Arc::default(),
+            provider: Arc::new(provider),
+            options: Arc::new(options.clone()),
+            archives: options.is_offline(&endpoint.location),
+            meter,
         })
     }
 
@@ -116,18 +148,36 @@ impl TierStore {
         self
     }
 
-    /// Writes an object atomically, in one request. It is durable when the call returns.
+    /// Makes its downloads pass those of other clones under a bandwidth limit.
+    #[must_use]
+    pub fn urgent(mut self) -> Self {
+        self.meter.is_urgent = true;
+        self
+    }
+
+    /// Writes an object atomically, in one request. It is durable when the call returns, but has
+    /// not been verified; see [`Self::write`].
     pub async fn put(&self, name: &str, chunks: Vec<Bytes>) -> Result<(), RemoteError> {
+        let sum = self.sum(&chunks).await;
+        self.put_as(name, chunks, sum.as_ref(), None).await
+    }
+
+    /// Sends a PUT, or the operation that the options make of it.
+    async fn send(
+        &self,
+        (operation, name): (&str, &str),
+        chunks: Vec<Bytes>,
+        options: PutOptions,
+    ) -> Result<(), RemoteError> {
         let put = async {
             let (store, path) = (Arc::clone(&self.store), self.path(name)?);
             let payload: PutPayload = chunks.into_iter().filter(|c| !c.is_empty()).collect();
+            self.meter.admit(payload.content_length()).await;
             self.check_mount().await?;
-            match self
-                .call(async move { store.put(&path, payload).await })
-                .await
-            {
+            let put = async move { store.put_opts(&path, payload, options).await };
+            match self.call(put).await {
                 Ok(written) => {
-                    self.note_expiry(name, &written.extensions);
+                    self.note_expiry(name, &Headers::of(written.extensions));
                     self.check_mount().await
                 }
                 // The bucket is missing, not the object.
@@ -135,7 +185,7 @@ impl TierStore {
                 Err(error) => Err(error),
             }
         };
-        self.finish("write", name, put.await).await
+        self.finish(operation, name, put.await).await
     }
 
     /// Reads an object, or exactly `range` of it; a shorter object is [`RemoteError::Changed`].
@@ -169,18 +219,30 @@ impl TierStore {
     /// Deletes an object durably; a missing one is no error.
     pub async fn delete(&self, name: &str) -> Result<(), RemoteError> {
         let delete = async {
-            let (store, path) = (Arc::clone(&self.store), self.path(name)?);
+            self.path(name)?;
             if let Some(folder) = &self.folder {
                 self.check_marker().await?;
                 folder.delete(name).await?;
                 return self.check_marker().await;
             }
-            match self.call(async move { store.delete(&path).await }).await {
+            match self.delete_object(name).await {
                 Err(RemoteError::NotFound(_)) => self.check_marker().await,
                 result => result,
             }
         };
         self.finish("delete", name, delete.await).await
+    }
+
+    async fn delete_object(&self, name: &str) -> Result<(), RemoteError> {
+        let (store, path) = (Arc::clone(&self.store), self.path(name)?);
+        if !matches!(*self.provider, Provider::Azure { .. }) {
+            return self.call(async move { store.delete(&path).await }).await;
+        }
+        // object_store would send a batch, which hides the error code and needs more permissions.
+        let delete = Addition::new(&self.provider, Vec::new()).operation(http::Method::DELETE, "");
+        let (empty, options) = (PutPayload::new(), archive::options(delete));
+        let delete = async move { store.put_opts(&path, empty, options).await.map(drop) };
+        self.call(delete).await
     }
 
     /// Lists the objects below the folder `prefix` whose names sort after `after`. The order is
@@ -239,40 +301,6 @@ impl TierStore {
         batches.try_flatten().boxed()
     }
 
-    /// Writes, reads, lists and deletes a small object whose name holds `nonce`.
-    pub async fn probe(&self, nonce: u128) -> Result<(), RemoteError> {
-        let name = format!("probes/{nonce:032x}");
-        let content = Bytes::from(name.repeat(8));
-        let wrong = |cause: &str| {
-            let text = format!("{} is unfit for a tier: {cause}", self.location);
-            Err(RemoteError::Rejected(text))
-        };
-        self.put(&name, vec![content.clone()]).await?;
-        let read = async {
-            let whole = self.get_bytes(&name, content.len()).await?;
-            let part = collect(self.get(&name, Some(7..70)).await?, content.len()).await?;
-            if whole != content || part != content[7..70] {
-                return wrong("it returned other bytes than were written");
-            }
-            let listed = self.list("probes", None);
-            match listed
-                .try_any(|listed| future::ready(listed.name == name))
-                .await?
-            {
-                true => Ok(()),
-                false => wrong("it does not list a new object"),
-            }
-        };
-        let read = read.await;
-        let deleted = self.delete(&name).await;
-        read.and(deleted)?;
-        match self.head(&name).await {
-            Err(RemoteError::NotFound(_)) => Ok(()),
-            Ok(_) => wrong("it still has an object that was deleted"),
-            Err(error) => Err(error),
-        }
-    }
-
     /// Reads the marker, whatever its identity.
     pub async fn marker(&self) -> Result<Option<Marker>, RemoteError> {
         let marker = self.read_marker().await;
@@ -306,7 +334,9 @@ impl TierStore {
                 .map(Some)
                 .map_err(RemoteError::Unavailable),
             Err(RemoteError::NotFound(_)) => Ok(None),
-            Err(RemoteError::Changed(text)) => Err(RemoteError::Unavailable(text).context(MARKER)),
+            Err(RemoteError::Changed(text) | RemoteError::Archived(text)) => {
+                Err(RemoteError::Unavailable(text).context(MARKER))
+            }
             Err(error) => Err(error),
         }
     }
@@ -342,20 +372,42 @@ impl TierStore {
         }
     }
 
-    async fn stat(&self, name: &str) -> Result<(Listed, Option<Expiry>), RemoteError> {
+    async fn stat(&self, name: &str) -> Result<(Listed, Headers), RemoteError> {
         let (store, path) = (Arc::clone(&self.store), self.path(name)?);
+        let mut options = GetOptions::new().with_head(true);
+        if self.options.checksum == Some(Checksum::Crc64Nvme) {
+            let mode = vec![("x-amz-checksum-mode", "ENABLED".to_owned())];
+            options.extensions = Addition::new(&self.provider, mode).into_extensions();
+        }
         let head = async move {
-            let options = GetOptions::new().with_head(true);
             let found = store.get_opts(&path, options).await?;
             Ok((found.meta, found.extensions))
         };
         let (meta, response) = self.call(head).await?;
         let listed = self.listed(&meta);
         let listed = listed.ok_or_else(|| RemoteError::Rejected("the name is empty".to_owned()))?;
-        Ok((listed, self.note_expiry(name, &response)))
+        let headers = Headers::of(response);
+        self.note_expiry(name, &headers);
+        Ok((listed, headers))
     }
 
     async fn read(&self, name: &str, range: Option<Range<u64>>) -> Result<ByteStream, RemoteError> {
+        match self.read_object(name, range.clone()).await {
+            Err(error @ RemoteError::Archived(_)) if self.restores_by_copy() => {
+                match self.read_object(&format!("{RESTORED}{name}"), range).await {
+                    Err(RemoteError::NotFound(_)) => Err(error),
+                    result => result,
+                }
+            }
+            result => result,
+        }
+    }
+
+    async fn read_object(
+        &self,
+        name: &str,
+        range: Option<Range<u64>>,
+    ) -> Result<ByteStream, RemoteError> {
         if range.as_ref().is_some_and(Range::is_empty) {
             return self.stat(name).await.map(|_| stream::empty().boxed());
         }
@@ -371,7 +423,7 @@ impl TierStore {
         let found = self
             .call(async move { store.get_opts(&path, options).await })
             .await?;
-        self.note_expiry(name, &found.extensions);
+        self.note_expiry(name, &Headers::of(found.extensions));
         let len = found.meta.size;
         let range = range.unwrap_or(0..len);
         if range.end > len {
@@ -388,7 +440,9 @@ impl TierStore {
                 .boxed(),
             (GetResultPayload::File(..), None) => stream::empty().boxed(),
         };
-        Ok(exactly(body, &range))
+        Ok(self
+            .meter
+            .limit(exactly(body, &range), range.end - range.start))
     }
 
     async fn call<T: Send + 'static>(

@@ -146,12 +146,22 @@ impl Cluster {
 
     /// Fails with 409 until the cluster is at feature level 2.
     pub(super) async fn require_level_2(&self, feature: &str) -> Result<(), AdminError> {
-        if timeout(FACTS_TIMEOUT, self.view()).await??.level >= Level::SECOND.get() {
+        self.require_level(Level::SECOND, feature).await
+    }
+
+    /// Fails unless the cluster has reached a level.
+    pub(super) async fn require_level(
+        &self,
+        level: Level,
+        feature: &str,
+    ) -> Result<(), AdminError> {
+        let level = level.get();
+        if timeout(FACTS_TIMEOUT, self.view()).await??.level >= level {
             return Ok(());
         }
         Err(AdminError::conflict(format!(
-            "{feature} needs feature level 2: upgrade every process, then run `enfilade upgrade \
-             finish`"
+            "{feature} needs feature level {level}: upgrade every process, then run `enfilade \
+             upgrade finish`"
         )))
     }
 

@@ -52,6 +52,53 @@ pub(crate) struct Job {
     /// Its tasks, until it has ended.
     #[schema(value_type = Vec<Task>)]
     tasks: Vec<jobs::TaskReport>,
+    /// The objects that wait for a provider to restore them.
+    waiting: u64,
+    /// The charges that a dry run expects, once it has ended.
+    #[schema(value_type = Option<Bill>)]
+    bill: Option<jobs::Bill>,
+}
+
+/// The requests and bytes that a job would cause at the providers of tiers.
+#[derive(Deserialize, ToSchema)]
+#[serde(remote = "jobs::Bill")]
+struct Bill {
+    /// PUT and POST requests.
+    write_requests: u64,
+    /// GET and HEAD requests.
+    read_requests: u64,
+    restore_requests: u64,
+    upload_bytes: u64,
+    download_bytes: u64,
+    /// The longest minimum storage period of the uploads.
+    minimum_days: u32,
+    /// Only if every tier that is concerned has prices.
+    #[schema(value_type = Option<Cost>)]
+    cost: Option<jobs::Cost>,
+}
+
+/// Money, in millionths of the currency of the prices.
+#[derive(Deserialize, ToSchema)]
+#[serde(remote = "jobs::Cost")]
+struct Cost {
+    /// For the requests and transfers.
+    once_micros: u64,
+    /// For storing the uploads for 30 days.
+    monthly_micros: u64,
+    /// For storing them for their minimum periods.
+    minimum_micros: u64,
+}
+
+/// A queue entry that was set aside.
+#[derive(Deserialize, ToSchema)]
+#[serde(remote = "jobs::AsideEntry")]
+pub(crate) struct AsideEntry {
+    bucket: String,
+    key: String,
+    /// The time since it was queued.
+    age_seconds: u64,
+    /// The cause of its last failure or wait. Only the oldest entries keep one.
+    cause: Option<String>,
 }
 
 /// The state of a job. A job is `done` even if single objects have failed.
@@ -65,7 +112,7 @@ enum JobState {
     Cancelled,
 }
 
-/// The part of a job in one partition.
+/// The part of a job in one partition, or a slice of that.
 #[derive(Deserialize, ToSchema)]
 #[serde(remote = "jobs::TaskReport")]
 struct Task {
@@ -88,6 +135,10 @@ struct Backlog {
     oldest_seconds: u64,
     /// The entries that were dropped because the queue was full.
     dropped: u64,
+    /// The entries that were set aside, and delay no other key.
+    set_aside: u64,
+    /// Those of them that failed. The others wait for a restore, or for an earlier entry.
+    failing: u64,
 }
 
 /// `premigrate` adds a copy on a tier, `migrate` also frees the local data, and `recall` stores it

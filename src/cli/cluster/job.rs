@@ -8,7 +8,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 use clap::{Args, Subcommand};
 use enfilade_admin::model::jobs::Job;
 use enfilade_core::env::Env;
-use enfilade_gateway::jobs::JobState;
+use enfilade_gateway::jobs::{AsideEntry, Bill, JobState};
 use enfilade_host::plural::counted;
 use enfilade_placement::units::ByteSize;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
@@ -44,6 +44,10 @@ pub enum JobCommand {
         #[arg(long)]
         wait: bool,
     },
+    /// Lists the queue entries that a job has set aside, because they failed or wait for a restore.
+    Entries(JobArgs),
+    /// Tries those entries now, instead of after their backoff.
+    Retry(JobArgs),
     /// Stops a job until it is resumed.
     Pause(JobArgs),
     /// Continues a paused job.
@@ -81,15 +85,72 @@ pub(crate) async fn run(command: &JobCommand) -> Result<()> {
             }
             return follow(&args.admin, job, true).await;
         }
+        JobCommand::Entries(JobArgs { id, admin }) => {
+            let route = format!("{}/entries", path(id));
+            return show(admin, &route, |all: &Vec<_>| entries(all)).await;
+        }
+        JobCommand::Retry(job) => (job, "retry"),
         JobCommand::Pause(job) => (job, "pause"),
         JobCommand::Resume(job) => (job, "resume"),
         JobCommand::Cancel(job) => (job, "cancel"),
     };
     let route = format!("{}/{action}", path(id));
     let job: Job = client(admin)?.post(&route, &serde_json::json!({})).await?;
-    print(admin, &job, || {
-        format!("job {} is {}\n", job.id, job.state.name())
+    let (id, state) = (&job.id, job.state.name());
+    print(admin, &job, || match job.backlog {
+        Some(backlog) if action == "retry" && job.state == JobState::Running => {
+            let entries = counted(backlog.set_aside, "entry", "entries");
+            format!("job {id} tries {entries} again; see `enfilade job entries {id}`\n")
+        }
+        _ => format!("job {id} is {state}\n"),
     })
+}
+
+fn entries(all: &[AsideEntry]) -> String {
+    if all.is_empty() {
+        return "no entries are set aside\n".to_owned();
+    }
+    let mut rows = vec![["OBJECT", "AGE", "CAUSE"].map(str::to_owned).to_vec()];
+    rows.extend(all.iter().map(|entry| {
+        let object = printable(&format!("{}/{}", entry.bucket, entry.key));
+        let cause = entry.cause.clone().unwrap_or_else(|| "-".to_owned());
+        vec![object, time(entry.age_seconds), cause]
+    }));
+    table(&rows)
+}
+
+/// The lines that tell what a dry run expects providers to bill.
+fn bill(bill: &Bill) -> Vec<(&'static str, String)> {
+    let money = |micros: u64| match micros {
+        0 | 1_000_000.. => format!("{:.2}", micros as f64 / 1e6),
+        _ => format!("{:.6}", micros as f64 / 1e6),
+    };
+    let Bill {
+        write_requests,
+        read_requests,
+        restore_requests,
+        minimum_days,
+        ..
+    } = bill;
+    let [up, down] = [bill.upload_bytes, bill.download_bytes].map(ByteSize::bytes);
+    let cost = match bill.cost {
+        Some(cost) => format!(
+            "{} once, and {} a month for storage; {} for the minimum period",
+            money(cost.once_micros),
+            money(cost.monthly_micros),
+            money(cost.minimum_micros)
+        ),
+        None => "unknown until each tier has prices; see `enfilade tier update --help`".to_owned(),
+    };
+    vec![
+        (
+            "requests",
+            format!("{write_requests} writes, {read_requests} reads, {restore_requests} restores"),
+        ),
+        ("transfer", format!("{up} up, {down} down")),
+        ("minimum", format!("{minimum_days} days of storage")),
+        ("cost", cost),
+    ]
 }
 
 fn path(id: &str) -> String {
@@ -153,7 +214,11 @@ pub(crate) async fn wait(args: &AdminArgs, mut job: Job) -> Result<Job> {
 pub(crate) fn conclude(args: &AdminArgs, job: &Job) -> Result<()> {
     print(args, job, || {
         let notes: String = job.notes.iter().map(|note| format!("  {note}\n")).collect();
-        format!("{}: {}\n{notes}", title(job), counts(job))
+        let lines = job.bill.iter().flat_map(bill);
+        let bill: String = lines
+            .map(|(name, text)| format!("  {name:<10}{text}\n"))
+            .collect();
+        format!("{}: {}\n{bill}{notes}", title(job), counts(job))
     })?;
     match (job.state, &job.error) {
         (JobState::Done, _) if job.failed == 0 => Ok(()),
@@ -181,6 +246,7 @@ fn counts(job: &Job) -> String {
         (job.scanned, "scanned"),
         (job.skipped, "skipped"),
         (job.failed, "failed"),
+        (job.waiting, "waiting for the provider's restore"),
     ];
     for (count, name) in rest.into_iter().filter(|(count, _)| *count > 0) {
         let _ = write!(text, ", {count} {name}");
@@ -239,7 +305,13 @@ fn progress(job: &Job) -> String {
     match (job.backlog, percent(job)) {
         (Some(backlog), _) if backlog.entries > 0 => {
             let age = time(backlog.oldest_seconds);
-            format!("{} queued, oldest {age}", backlog.entries)
+            match backlog.set_aside {
+                0 => format!("{} queued, oldest {age}", backlog.entries),
+                aside => format!(
+                    "{} queued, {aside} set aside, oldest {age}",
+                    backlog.entries
+                ),
+            }
         }
         (_, Some(share)) => gauge(share),
         _ => "-".to_owned(),
@@ -286,7 +358,12 @@ fn details(job: &Job) -> String {
         ("error", job.error.clone()),
     ];
     let notes = job.notes.iter().map(|note| ("note", Some(note.clone())));
-    let lines = lines.into_iter().chain(notes);
+    let bill = job
+        .bill
+        .iter()
+        .flat_map(bill)
+        .map(|(name, text)| (name, Some(text)));
+    let lines = lines.into_iter().chain(bill).chain(notes);
     let lines = lines.filter_map(|(name, value)| Some(format!("{name:<10} {}\n", value?)));
     let mut text: String = lines.collect();
     if !job.tasks.is_empty() {

@@ -4,7 +4,8 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, Result, bail};
 use clap::Args;
-use enfilade_admin::model::remotes::RemoteSettings;
+use enfilade_admin::model::remotes::{RemoteOptions, RemoteSettings};
+use enfilade_placement::units::ByteSize;
 use enfilade_remote::{Credentials, Location};
 
 use super::credentials;
@@ -36,6 +37,16 @@ pub(crate) struct AccessArgs {
     /// PEM file with the certificate authority, or the certificate itself, of an https server.
     #[arg(long, value_name = "FILE")]
     pub(crate) ca_file: Option<PathBuf>,
+    /// HTTP proxy for all requests, such as http://proxy:3128; empty for none.
+    #[arg(long, value_name = "URL")]
+    pub(crate) proxy: Option<String>,
+    /// Puts the bucket's name in the host name of --endpoint, instead of in the path.
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true)]
+    #[arg(default_missing_value = "true")]
+    pub(crate) virtual_hosted: Option<bool>,
+    /// Bytes per second that the cluster may send, and receive, such as 100MB; 0 for no limit.
+    #[arg(long, value_name = "RATE", value_parser = rate)]
+    pub(crate) bandwidth: Option<u64>,
 }
 
 impl AccessArgs {
@@ -46,6 +57,12 @@ impl AccessArgs {
             region: self.region.clone(),
             ca_pem: self.ca_file.as_deref().map(read_text).transpose()?,
             credentials: self.credentials(location)?,
+            options: RemoteOptions {
+                proxy: self.proxy.clone(),
+                virtual_hosted: self.virtual_hosted,
+                bandwidth: self.bandwidth,
+                ..RemoteOptions::default()
+            },
             ..RemoteSettings::default()
         })
     }
@@ -93,6 +110,11 @@ impl AccessArgs {
             _ => bail!("set both {ACCESS_KEY} and {SECRET_KEY}, or neither"),
         }
     }
+}
+
+fn rate(text: &str) -> Result<u64, String> {
+    let size = text.strip_suffix("/s").unwrap_or(text).parse::<ByteSize>();
+    size.map(ByteSize::get).map_err(|error| error.to_string())
 }
 
 /// Parses a URL. A folder below the current one may be written as `./PATH`.

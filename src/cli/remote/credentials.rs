@@ -10,7 +10,8 @@ use serde_json::Value;
 const ACCESS_KEY: &str = "accesskey accesskeyid awsaccesskeyid enfiladetieraccesskey account \
                           accountname azurestorageaccount azurestorageaccountname";
 const SECRET_KEY: &str = "secretkey secretaccesskey awssecretaccesskey enfiladetiersecretkey key \
-                          accountkey azurestoragekey azurestorageaccountkey";
+                          accountkey azurestoragekey azurestorageaccountkey sas sastoken \
+                          azurestoragesastoken";
 const SESSION_TOKEN: &str = "sessiontoken awssessiontoken";
 
 type Fields = Vec<(String, String)>;

@@ -20,6 +20,7 @@ use serde_json::Value;
 pub(crate) use self::access::AccessArgs;
 use super::commands::{client, print, show};
 use super::identity::item;
+use super::tier::TierArgs;
 use super::{AdminArgs, render};
 
 /// Subcommands of `remote`.
@@ -86,10 +87,10 @@ pub struct RemoveArgs {
 pub(crate) async fn run(command: &RemoteCommand) -> Result<()> {
     const PATH: &str = "remotes";
     match command {
-        RemoteCommand::Add(args) => add(PATH, args, None).await,
+        RemoteCommand::Add(args) => add(PATH, args, &TierArgs::default()).await,
         RemoteCommand::List(args) => show(args, PATH, |all: &Vec<_>| format_remotes(all)).await,
         RemoteCommand::Show(args) => describe(PATH, args).await,
-        RemoteCommand::Update(args) => update(PATH, args, None).await,
+        RemoteCommand::Update(args) => update(PATH, args, &TierArgs::default()).await,
         RemoteCommand::Remove(args) => remove(PATH, args).await,
     }
 }
@@ -124,9 +125,9 @@ async fn send(client: &AdminClient, path: &str, settings: &RemoteSettings) -> Re
     client.post(path, settings).await
 }
 
-pub(super) async fn add(path: &str, args: &AddArgs, keep_deleted: Option<u64>) -> Result<()> {
+pub(super) async fn add(path: &str, args: &AddArgs, tier: &TierArgs) -> Result<()> {
     let mut settings = args.access.new_settings(&args.name, &args.url)?;
-    settings.keep_deleted_seconds = keep_deleted;
+    tier.apply(&mut settings);
     let remote = send(&client(&args.admin)?, path, &settings).await?;
     print(&args.admin, &remote, || format_change(&remote, "added"))
 }
@@ -135,16 +136,14 @@ pub(super) async fn describe(path: &str, args: &NameArgs) -> Result<()> {
     show(&args.admin, &item(path, &args.name), format_details).await
 }
 
-pub(super) async fn update(path: &str, args: &UpdateArgs, keep_deleted: Option<u64>) -> Result<()> {
+pub(super) async fn update(path: &str, args: &UpdateArgs, tier: &TierArgs) -> Result<()> {
     let NameArgs { name, admin } = &args.target;
     let (client, path) = (client(admin)?, item(path, name));
     let old: RemoteJson = client.get(&path).await?;
     let location = access::location(args.url.as_ref().unwrap_or(&old.url))?;
-    let settings = RemoteSettings {
-        url: args.url.as_ref().map(|_| location.to_string()),
-        keep_deleted_seconds: keep_deleted,
-        ..args.access.settings(&location)?
-    };
+    let mut settings = args.access.settings(&location)?;
+    settings.url = args.url.as_ref().map(|_| location.to_string());
+    tier.apply(&mut settings);
     let changes = settings != RemoteSettings::default() || old.state == RemoteState::Removing;
     ensure!(
         changes,
@@ -171,7 +170,18 @@ pub(super) fn format_change(remote: &RemoteJson, verb: &str) -> String {
     let RemoteJson {
         kind, name, url, ..
     } = remote;
-    format!("{kind} {name} {verb}: {url}\n{}", format_problem(remote))
+    let reads_back = remote.verification.as_deref() == Some("read-back");
+    let notice = match remote.options.read_back {
+        Some(false) if reads_back && remote.state == RemoteState::Up => {
+            "every upload is downloaded again, because no probe has shown that the provider \
+             refuses a wrong checksum\n"
+        }
+        _ => "",
+    };
+    format!(
+        "{kind} {name} {verb}: {url}\n{notice}{}",
+        format_problem(remote)
+    )
 }
 
 /// One line about a remote that is down or read-only; otherwise empty.
@@ -247,6 +257,15 @@ fn format_details(remote: &RemoteJson) -> String {
     let amount = |count: u64, bytes: u64| format!("{count} ({})", ByteSize::bytes(bytes));
     let duration = |seconds| humantime::format_duration(Duration::from_secs(seconds)).to_string();
     let has_copies = is_tier || remote.copies > 0;
+    let options = &remote.options;
+    let prices = Vec::from_iter(
+        options
+            .prices
+            .iter()
+            .map(|(kind, it)| format!("{kind}={it}")),
+    );
+    let restores = (options.restore_speed.zip(options.restore_days))
+        .map(|(speed, days)| format!("{speed:?}, online for {days} days").to_lowercase());
     let rows = [
         ("name", Some(remote.name.clone())),
         ("kind", Some(remote.kind.to_string())),
@@ -255,6 +274,26 @@ fn format_details(remote: &RemoteJson) -> String {
         ("endpoint", remote.endpoint.clone()),
         ("region", remote.region.clone()),
         ("credentials", Some(remote.credentials.clone())),
+        ("proxy", options.proxy.clone()),
+        (
+            "addressing",
+            options.virtual_hosted.map(|_| "virtual-hosted".to_owned()),
+        ),
+        (
+            "bandwidth",
+            options
+                .bandwidth
+                .map(|rate| format!("{}/s", ByteSize::bytes(rate))),
+        ),
+        ("sse-kms key", options.sse_kms_key.clone()),
+        ("class", options.storage_class.clone()),
+        (
+            "minimum days",
+            options.minimum_days.map(|days| days.to_string()),
+        ),
+        ("restores", restores),
+        ("verification", remote.verification.clone()),
+        ("prices", (!prices.is_empty()).then(|| prices.join(","))),
         ("owner", remote.owner.clone()),
         ("keep deleted", remote.keep_deleted_seconds.map(duration)),
         (

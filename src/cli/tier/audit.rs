@@ -21,6 +21,9 @@ pub struct AuditArgs {
     /// Check lengths and manifests, without reading the data.
     #[arg(long)]
     quick: bool,
+    /// Also compare the provider's checksums, and read a few chunks that are chosen at random.
+    #[arg(long, conflicts_with = "quick")]
+    sample: bool,
     /// Replace damaged copies, rewrite manifests, and delete garbage.
     #[arg(long)]
     repair: bool,
@@ -88,11 +91,19 @@ pub(super) async fn recover(RecoverArgs { dry_run, target }: RecoverArgs) -> Res
 pub(super) async fn audit(
     AuditArgs {
         quick,
+        sample,
         repair,
         target,
     }: AuditArgs,
 ) -> Result<()> {
-    let (admin, request) = (&target.admin, AuditRequest { quick, repair });
+    let (admin, request) = (
+        &target.admin,
+        AuditRequest {
+            quick,
+            sample,
+            repair,
+        },
+    );
     let tier = target.name().await?;
     let started: Audit = client(admin)?
         .post(&route(&tier, "audit"), &request)

@@ -3,13 +3,14 @@
 mod audit;
 mod moves;
 pub(crate) mod rules;
+mod settings;
 
 use anyhow::{Result, ensure};
-use clap::{Args, Subcommand};
+use clap::Subcommand;
 use enfilade_admin::model::remotes::{Claim, ClaimRequest, RemoteState};
-use enfilade_host::parse;
 use enfilade_host::plural::counted;
 
+pub(crate) use self::settings::TierArgs;
 use super::AdminArgs;
 use super::commands::{client, print, show};
 use super::identity::item;
@@ -26,18 +27,18 @@ pub enum TierCommand {
         #[command(flatten)]
         args: AddArgs,
         #[command(flatten)]
-        retention: RetentionArgs,
+        settings: TierArgs,
     },
     /// Lists the tiers with their state and usage.
     List(AdminArgs),
     /// Shows a tier.
     Show(NameArgs),
-    /// Changes the address, credentials or retention of a tier.
+    /// Changes the address, credentials or settings of a tier.
     Update {
         #[command(flatten)]
         args: UpdateArgs,
         #[command(flatten)]
-        retention: RetentionArgs,
+        settings: TierArgs,
     },
     /// Removes a tier that holds no copies and that no rule uses.
     Remove(RemoveArgs),
@@ -67,28 +68,15 @@ pub enum TierCommand {
     Rules(rules::RulesCommand),
 }
 
-/// The flag of `tier add` and `tier update` that remotes lack.
-#[derive(Debug, Args)]
-pub struct RetentionArgs {
-    /// Time for which the copies of deleted objects stay on the tier. It must exceed the age of
-    /// any metadata backup that may be restored [default: 2d].
-    #[arg(long, value_name = "TIME", value_parser = parse::seconds)]
-    keep_deleted: Option<u64>,
-}
-
 /// Runs `enfilade tier`.
 pub(crate) async fn run(command: TierCommand) -> Result<()> {
     match command {
-        TierCommand::Add { args, retention } => {
-            remote::add(PATH, &args, retention.keep_deleted).await
-        }
+        TierCommand::Add { args, settings } => remote::add(PATH, &args, &settings).await,
         TierCommand::List(args) => {
             show(&args, PATH, |all: &Vec<_>| remote::format_tiers(all)).await
         }
         TierCommand::Show(args) => remote::describe(PATH, &args).await,
-        TierCommand::Update { args, retention } => {
-            remote::update(PATH, &args, retention.keep_deleted).await
-        }
+        TierCommand::Update { args, settings } => remote::update(PATH, &args, &settings).await,
         TierCommand::Remove(args) => remote::remove(PATH, &args).await,
         TierCommand::Claim {
             target,

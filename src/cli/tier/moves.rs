@@ -43,7 +43,7 @@ struct Selection {
     /// Wait for the job, and fail if an object could not be moved.
     #[arg(long)]
     wait: bool,
-    /// Only count the objects and bytes that would move.
+    /// Only show the objects and bytes that would move, and what providers would bill.
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]

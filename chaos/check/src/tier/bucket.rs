@@ -5,19 +5,41 @@ use std::fmt::Write as _;
 use std::ops::Range;
 use std::time::SystemTime;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use http::header::{CONTENT_LENGTH, CONTENT_RANGE, ETAG, LAST_MODIFIED, RANGE};
 use http::request::Parts;
 use http::{HeaderName, HeaderValue, Method, Response, StatusCode};
+use md5::{Digest as _, Md5};
 
 /// The entries in one page of a listing; few, so that small runs need several pages.
 const PAGE: usize = 200;
+
+const CLASS: HeaderName = HeaderName::from_static("x-amz-storage-class");
+const ARCHIVE: HeaderValue = HeaderValue::from_static("DEEP_ARCHIVE");
 
 #[derive(Debug)]
 struct Object {
     bytes: Bytes,
     etag: String,
     modified: SystemTime,
+    /// The user metadata and the storage class.
+    headers: Vec<(HeaderName, HeaderValue)>,
+    /// Whether a restore has finished, once one has begun.
+    restored: Option<bool>,
+}
+
+impl Object {
+    fn is_offline(&self) -> bool {
+        let is_archive = |(name, value): &(_, _)| *name == CLASS && *value == ARCHIVE;
+        self.headers.iter().any(is_archive) && self.restored != Some(true)
+    }
+
+    fn set_class(&mut self, class: HeaderValue) {
+        self.headers.retain(|(name, _)| *name != CLASS);
+        self.headers.push((CLASS, class));
+    }
 }
 
 /// The objects of a bucket, which responds to every bucket name.
@@ -26,11 +48,25 @@ pub(super) struct Bucket {
     objects: BTreeMap<String, Object>,
     /// Uploads and deletions so far.
     pub(super) changes: u64,
+    /// Whether it refuses a wrong `Content-MD5`, and reports the MD5 as the ETag.
+    pub(super) checks_md5: bool,
 }
 
 impl Bucket {
     pub(super) fn names(&self) -> Vec<String> {
         self.objects.keys().cloned().collect()
+    }
+
+    pub(super) fn object(&self, name: &str) -> Option<Bytes> {
+        Some(self.objects.get(name)?.bytes.clone())
+    }
+
+    pub(super) fn finish_restores(&mut self) -> usize {
+        let running = self
+            .objects
+            .values_mut()
+            .filter(|it| it.restored == Some(false));
+        running.map(|object| object.restored = Some(true)).count()
     }
 
     /// Applies a request. The HTTP server omits the body of a response to HEAD.
@@ -40,7 +76,11 @@ impl Bucket {
             Method::GET if key.is_empty() => self.list(head),
             Method::POST if parameter(head, "delete").is_some() => self.delete_many(&body),
             Method::GET | Method::HEAD => self.get(&key, head),
-            Method::PUT => self.put(key, body),
+            Method::POST if parameter(head, "restore").is_some() => self.restore(&key),
+            Method::PUT if head.headers.contains_key("x-amz-copy-source") => {
+                self.change_class(&key, head)
+            }
+            Method::PUT => self.put(key, head, body),
             Method::DELETE => {
                 self.delete(&key);
                 response(StatusCode::NO_CONTENT, Bytes::new())
@@ -49,12 +89,51 @@ impl Bucket {
         }
     }
 
-    fn put(&mut self, key: String, bytes: Bytes) -> Response<Bytes> {
+    fn restore(&mut self, key: &str) -> Response<Bytes> {
+        match self.objects.get_mut(key).map(|object| &mut object.restored) {
+            None => error(StatusCode::NOT_FOUND, "NoSuchKey"),
+            Some(Some(false)) => error(StatusCode::CONFLICT, "RestoreAlreadyInProgress"),
+            Some(state) => {
+                state.get_or_insert(false);
+                response(StatusCode::ACCEPTED, Bytes::new())
+            }
+        }
+    }
+
+    /// Copies an object onto itself.
+    fn change_class(&mut self, key: &str, head: &Parts) -> Response<Bytes> {
+        match (self.objects.get_mut(key), head.headers.get(CLASS)) {
+            (Some(object), _) if object.is_offline() => {
+                error(StatusCode::FORBIDDEN, "InvalidObjectState")
+            }
+            (Some(object), Some(class)) => {
+                object.set_class(class.clone());
+                response(StatusCode::OK, "<CopyObjectResult/>".into())
+            }
+            _ => error(StatusCode::NOT_FOUND, "NoSuchKey"),
+        }
+    }
+
+    fn put(&mut self, key: String, head: &Parts, bytes: Bytes) -> Response<Bytes> {
+        let md5 = head.headers.get("content-md5").filter(|_| self.checks_md5);
+        if md5.is_some_and(|md5| *md5 != STANDARD.encode(Md5::digest(&bytes))) {
+            return error(StatusCode::BAD_REQUEST, "BadDigest");
+        }
         self.changes += 1;
+        let is_kept =
+            |name: &HeaderName| *name == CLASS || name.as_str().starts_with("x-amz-meta-");
+        let kept = head.headers.iter().filter(|(name, _)| is_kept(name));
         let object = Object {
+            etag: match self.checks_md5 {
+                true => md5_etag(&bytes),
+                false => format!("\"{}\"", self.changes),
+            },
             bytes,
-            etag: format!("\"{}\"", self.changes),
             modified: SystemTime::now(),
+            headers: kept
+                .map(|(name, value)| (name.clone(), value.clone()))
+                .collect(),
+            restored: None,
         };
         let mut response = response(StatusCode::OK, Bytes::new());
         set(&mut response, ETAG, &object.etag);
@@ -66,6 +145,9 @@ impl Bucket {
         let Some(object) = self.objects.get(key) else {
             return error(StatusCode::NOT_FOUND, "NoSuchKey");
         };
+        if object.is_offline() && head.method == Method::GET {
+            return error(StatusCode::FORBIDDEN, "InvalidObjectState");
+        }
         let length = object.bytes.len();
         let mut response = match head.headers.get(RANGE).map(|text| range(text, length)) {
             None => response(StatusCode::OK, object.bytes.clone()),
@@ -79,6 +161,15 @@ impl Bucket {
         };
         let modified = httpdate::fmt_http_date(object.modified);
         set(&mut response, LAST_MODIFIED, &modified);
+        response.headers_mut().extend(object.headers.clone());
+        if let Some(is_done) = object.restored {
+            let state = format!("ongoing-request=\"{}\"", !is_done);
+            set(
+                &mut response,
+                HeaderName::from_static("x-amz-restore"),
+                &state,
+            );
+        }
         set(&mut response, ETAG, &object.etag);
         response
     }
@@ -124,6 +215,10 @@ impl Bucket {
         }
         response(StatusCode::OK, (xml + "</ListBucketResult>").into())
     }
+}
+
+fn md5_etag(bytes: &[u8]) -> String {
+    format!("\"{}\"", hex::encode(Md5::digest(bytes)))
 }
 
 /// The key in a path-style request; empty if the request addresses the bucket.

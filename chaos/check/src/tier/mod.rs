@@ -1,11 +1,12 @@
 //! A faulty tier: an S3 server in this process that keeps one bucket in memory.
 //!
 //! A proxy in front of a real server could not corrupt an upload, because the server would refuse
-//! the signature. This server checks neither signatures nor checksums.
+//! the signature. This server checks no signatures, and checksums only on request.
 
 mod bucket;
 mod fault;
 pub mod garbage;
+mod packs;
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -54,6 +55,10 @@ struct State {
     fault: Option<(Fault, f64)>,
     rng: StdRng,
     injected: Vec<Fault>,
+    /// The start and the end of the requests to refuse, which are written as `METHOD KEY`.
+    refusal: Option<(String, String)>,
+    /// The requests that have succeeded.
+    served: Vec<String>,
     log: File,
     began: Instant,
 }
@@ -73,6 +78,8 @@ impl Tier {
             fault: None,
             rng: StdRng::seed_from_u64(seed),
             injected: Vec::new(),
+            refusal: None,
+            served: Vec::new(),
             log: File::create(log).with_context(|| format!("creating {}", log.display()))?,
             began: Instant::now(),
         }));
@@ -92,7 +99,44 @@ impl Tier {
 
     /// Ends the fault. Stored corruption remains.
     pub fn stop_faults(&self) {
-        self.state.lock().fault = None;
+        let mut state = self.state.lock();
+        (state.fault, state.refusal) = (None, None);
+    }
+
+    /// Throttles the requests whose `METHOD KEY` has this start and this end.
+    pub fn refuse(&self, start: &str, end: &str) {
+        self.state.lock().refusal = Some((start.to_owned(), end.to_owned()));
+    }
+
+    /// The number of such requests that have succeeded.
+    pub fn served(&self, start: &str, end: &str) -> usize {
+        let is_such = |line: &&String| line.starts_with(start) && line.ends_with(end);
+        self.state.lock().served.iter().filter(is_such).count()
+    }
+
+    /// From now on a wrong `Content-MD5` is refused, and an acknowledged upload is never lost.
+    pub fn enforce_checksums(&self) {
+        self.state.lock().bucket.checks_md5 = true;
+    }
+
+    /// Brings the objects online whose restores were requested, and returns their number.
+    pub fn finish_restores(&self) -> usize {
+        self.state.lock().bucket.finish_restores()
+    }
+
+    /// Whether any object holds these bytes.
+    pub fn holds(&self, bytes: &[u8]) -> bool {
+        let bucket = &self.state.lock().bucket;
+        let mut objects = bucket
+            .names()
+            .into_iter()
+            .filter_map(|name| bucket.object(&name));
+        objects.any(|object| object.windows(bytes.len()).any(|window| window == bytes))
+    }
+
+    /// Like [`Self::names`], as if each member of a pack were a copy of its own.
+    pub fn unpacked_names(&self) -> Vec<String> {
+        packs::unpack(&self.state.lock().bucket)
     }
 
     /// The number of requests that a fault has affected.
@@ -157,7 +201,14 @@ async fn handle(
 
 impl State {
     fn choose(&mut self, head: &Parts) -> Option<Fault> {
-        let (fault, share) = self.fault?;
+        let line = format!("{} {}", head.method, bucket::key(head));
+        let is_refused =
+            |(start, end): &(String, String)| line.starts_with(start) && line.ends_with(end);
+        if self.refusal.as_ref().is_some_and(is_refused) {
+            return Some(Fault::Throttling);
+        }
+        let is_possible = |it: &(_, _)| it.0 != Fault::LostUpload || !self.bucket.checks_md5;
+        let (fault, share) = self.fault.filter(is_possible)?;
         let affected = fault.applies_to(head) && self.rng.random_bool(share);
         self.injected.extend(affected.then_some(fault));
         affected.then_some(fault)
@@ -195,6 +246,9 @@ impl State {
         };
         let status = response.as_ref().map_or(0, |sent| sent.status().as_u16());
         let (method, uri) = (&head.method, &head.uri);
+        if (200..300).contains(&status) {
+            self.served.push(format!("{method} {}", bucket::key(head)));
+        }
         let fault = fault.map_or("", Fault::name);
         let line = format!("{time:.3} {method} {uri} {sent} -> {status} {fault}\n");
         // The log only helps to explain a failure; the verdict does not depend on it.

@@ -28,6 +28,7 @@ impl Scenario {
         if self.plan.has(Item::CancelJob) {
             self.cancel_job().await?;
         }
+        self.drill_transfers().await?;
         if self.plan.has(Item::Failover) {
             self.fail_over().await?;
         }

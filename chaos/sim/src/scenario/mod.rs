@@ -8,6 +8,7 @@ mod operator;
 mod recovery;
 mod settle;
 mod setup;
+mod transfers;
 mod workload;
 
 use std::cell::{Cell, RefCell, RefMut};

@@ -134,7 +134,7 @@ impl Scenario {
         // Only an audit removes what the former owner left half written, once that is old enough.
         if self.tiers[..tiers.len()]
             .iter()
-            .any(|tier| has_strays(&tier.names()))
+            .any(|tier| has_strays(&tier.unpacked_names()))
         {
             self.idle(2 * DAY).await;
             self.repair_tiers(admin, tiers).await?;
@@ -162,6 +162,13 @@ impl Scenario {
                 ADMIN.post("keyring/export", json!({})).await?,
             )
             .await?;
+        if self.plan.has(Item::RaiseLevel) {
+            // The tier may hold packs.
+            self.world.stop(Host::SECOND).await;
+            self.world.start(Host::SECOND).await;
+            self.within(8, async || standby.post("upgrade/finish", json!({})).await)
+                .await?;
+        }
         self.add_tier(standby, 0).await?;
         self.run_job(standby, &format!("tiers/{tier}/recover"), json!({}))
             .await?;

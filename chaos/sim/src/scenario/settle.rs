@@ -221,7 +221,7 @@ impl Scenario {
 
     /// The names on a tier, except the inherited copies that an audit has kept and reported.
     fn objects_on(&self, index: usize) -> Vec<String> {
-        let (mut names, agenda) = (self.tiers[index].names(), self.agenda.borrow());
+        let (mut names, agenda) = (self.tiers[index].unpacked_names(), self.agenda.borrow());
         names.retain(|name| {
             let copy = name.rsplit('/').next().and_then(|file| file.get(..32));
             copy.is_none_or(|copy| !agenda.sweep_notes.contains(&format!("kept copy {copy}")))

@@ -23,7 +23,7 @@ use crate::world::{Host, META_PORT, S3_PORT, trace};
 pub(super) const CLASS: &str = "MIRROR";
 
 /// The port of the first tier.
-const TIER_PORT: u16 = 8000;
+pub(super) const TIER_PORT: u16 = 8000;
 
 /// The bytes of a drive, and of one that clients fill.
 const DRIVE_BYTES: u64 = 256 << 20;
@@ -40,10 +40,13 @@ pub(super) async fn start_tiers(plan: &Plan) -> Result<Vec<Tier>> {
             &Path::new(name).with_extension("log"),
         )?);
     }
+    if plan.has(Item::TierChecksums) {
+        tiers.iter().for_each(Tier::enforce_checksums);
+    }
     Ok(tiers)
 }
 
-fn remote(name: &str, bucket: &str, host: Host, port: u16) -> Value {
+pub(super) fn remote(name: &str, bucket: &str, host: Host, port: u16) -> Value {
     json!({
         "name": name,
         "url": format!("s3://{bucket}"),
@@ -112,8 +115,10 @@ impl Scenario {
         let (name, port) = (TIERS[usize::from(index)], TIER_PORT + u16::from(index));
         let mut tier = remote(name, "tier", Host::OPERATOR, port);
         tier["keep_deleted_seconds"] = json!(600);
-        self.within(30, async || admin.post("tiers", tier.clone()).await)
-            .await?;
+        let add = async || admin.post("tiers", tier.clone()).await;
+        if self.within(30, add).await?["verification"] == "md5" {
+            trace::mark(Item::TierChecksums);
+        }
         Ok(())
     }
 

@@ -169,7 +169,7 @@ impl Run {
         self.stage.say(&format!("migrated all {versions} versions"));
         let clean = until(self.stage.options.patience(), async || {
             self.operator(1).check_queues_are_empty().await?;
-            let names = self.tier.names();
+            let names = self.tier.unpacked_names();
             let names: Vec<&str> = names.iter().map(|name| operator::relative(name)).collect();
             garbage::check(&names, versions).map_err(anyhow::Error::msg)
         });

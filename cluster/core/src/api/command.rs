@@ -135,6 +135,10 @@ impl PartitionCommand {
     pub const fn since(&self) -> Level {
         match self {
             Self::Key { op, .. } => op.since(),
+            Self::Task {
+                op: TaskOp::Acknowledge { .. },
+                ..
+            } => Level::THIRD,
             Self::Task { .. } => Level::SECOND,
             Self::Journal(_) | Self::SkipStamps(_) => Level::THIRD,
             _ => Level::FIRST,

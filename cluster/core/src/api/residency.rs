@@ -31,7 +31,7 @@ impl fmt::Display for RemoteId {
 pub enum CopyState {
     /// The upload was announced and may be incomplete. The copy is never read.
     Pending,
-    /// The copy and its manifest were written and read back.
+    /// The copy and its manifest were written and verified.
     Verified,
     /// The copy was found missing or wrong. It does not count, but reads try it last.
     Damaged,

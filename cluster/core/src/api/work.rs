@@ -245,7 +245,7 @@ impl Task {
     }
 }
 
-/// A change to a task. `Claim` and `Advance` are refused with
+/// A change to a task. `Claim`, `Advance` and `Acknowledge` are refused with
 /// [`Refusal::LeaseLost`](super::command::Refusal::LeaseLost); the others always succeed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TaskOp {
@@ -288,6 +288,15 @@ pub enum TaskOp {
         queue: Queue,
         /// The number to subtract.
         count: u64,
+    },
+    /// Removes single entries of a queue, and leaves those before them. Requires level 3.
+    Acknowledge {
+        /// The holder's fencing number.
+        fence: u64,
+        /// The queue.
+        queue: Queue,
+        /// The sequence numbers of the entries.
+        sequences: Vec<u64>,
     },
 }
 

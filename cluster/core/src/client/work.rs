@@ -111,9 +111,9 @@ impl<T: Transport> WorkClient for Client<T> {
                 state.len()
             )));
         }
-        let mut effort = self.effort();
+        let (command, mut effort) = (PartitionCommand::Task { job, op }, self.effort());
+        self.require(command.since(), &mut effort).await?;
         self.reach(partition, &mut effort).await?;
-        let command = PartitionCommand::Task { job, op };
         self.propose(partition, command, &mut effort).await
     }
 

@@ -21,8 +21,8 @@ const ACKED_MAX: usize = 20_000;
 pub(super) struct QueueRow {
     pub(super) queue: Queue,
     pub(super) len: u64,
-    /// All entries up to this sequence number were removed. Reads start above it, and so never skip
-    /// tombstones.
+    /// All entries up to this sequence number were removed. Reads start above it, and so skip
+    /// tombstones only behind an entry that was set aside.
     pub(super) floor: u64,
     pub(super) dropped: u64,
     /// As [`QueueStatus::after`].
@@ -104,6 +104,32 @@ pub(super) fn acknowledge(
     row.store(txn, side);
     for key in keys {
         txn.delete(Table::Side, key);
+    }
+    Ok(())
+}
+
+/// Removes single entries.
+pub(super) fn acknowledge_each(
+    txn: &mut Txn<'_>,
+    side: Side,
+    queue: Queue,
+    sequences: &[u64],
+) -> Result<(), RowsError> {
+    let mut row = QueueRow::load(txn, side, queue)?;
+    let before = row.len;
+    for sequence in sequences {
+        let key = side.entry(queue, *sequence);
+        if txn.get(Table::Side, &key)?.is_some() {
+            txn.delete(Table::Side, key);
+            row.len = row.len.saturating_sub(1);
+        }
+    }
+    if row.len < before {
+        row.floor = match entries(txn, side, queue, 0, 1)?.pop() {
+            Some(head) => head.sequence - 1,
+            None => state::counter(txn, side, Kind::OutboxSequence)?,
+        };
+        row.store(txn, side);
     }
     Ok(())
 }

@@ -97,6 +97,17 @@ pub(super) fn apply(
             outbox::clear_dropped(txn, side, *queue, *count)?;
             return Ok(Ok(KeyReply::Done));
         }
+        TaskOp::Acknowledge {
+            fence,
+            queue,
+            sequences,
+        } => {
+            if !admits(&task, Some(*fence)) {
+                return Ok(Err(Refusal::LeaseLost));
+            }
+            outbox::acknowledge_each(txn, side, *queue, sequences)?;
+            return Ok(Ok(KeyReply::Done));
+        }
     }
     typed::store(txn, Table::Side, side.task(job), &task);
     Ok(Ok(KeyReply::Done))

@@ -13,6 +13,8 @@ use crate::front::form::parser::{Fields, Form};
 use crate::front::form::policy::PostPolicy;
 use crate::front::request::{Head, Hosts, Operation};
 use crate::store::identity::Credential;
+use crate::store::tier::format::{Component, CopyName, crc64};
+use crate::store::tier::pack::{Part, TABLE_LEN, member};
 
 /// The time of the signatures in the seeds: the start of 2030.
 const NOW: i64 = 1_893_456_000;
@@ -22,6 +24,28 @@ const CHUNKED_HEADS: [&[u8]; 2] = [
     include_bytes!("signed-head.txt"),
     include_bytes!("unsigned-head.txt"),
 ];
+
+/// Parses the name of a copy, and the table of a pack. The table gets its CRC, so that the rest of
+/// it counts.
+pub fn pack(input: &[u8]) -> bool {
+    let mut table = [&b"ENFPACK\x01"[..], input].concat();
+    table.resize(TABLE_LEN - 8, 0);
+    table.extend(crc64(&[b"packdata", &table]).to_be_bytes());
+    let mut end = TABLE_LEN as u64;
+    for (range, _) in Part::Data
+        .decode("pack", &table)
+        .iter()
+        .flat_map(|it| it.slots.values())
+    {
+        assert!(range.start == end && !range.is_empty(), "members overlap");
+        end = range.end;
+    }
+    let text = String::from_utf8_lossy(input);
+    let name = CopyName::parse(&text);
+    assert!(name.is_none_or(|name| name.slot == member(&text).map(|(_, slot)| slot)));
+    Component::parse(&Component::Manifest.object(&text));
+    name.is_some()
+}
 
 /// Parses and evaluates an identity, bucket or trust policy.
 pub fn policy(input: &[u8]) -> bool {
@@ -182,6 +206,7 @@ mod tests {
         for (name, target) in [
             ("chunked", super::chunked as fn(&[u8]) -> bool),
             ("form", super::form),
+            ("pack", super::pack),
             ("policy", super::policy),
             ("signature", super::signature),
         ] {

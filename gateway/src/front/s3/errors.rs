@@ -270,6 +270,12 @@ pub(crate) fn read(cause: ReadError) -> S3Error {
                  ask an administrator to audit the tier",
             )
         }
+        ReadError::Tier(TierError::Offline(_)) => custom(
+            "InvalidObjectState",
+            http::StatusCode::FORBIDDEN,
+            "The object is archived. Restore it with RestoreObject, and read it when the restore \
+             has finished",
+        ),
         ReadError::Undecryptable(_) => internal("an encrypted object failed authentication", cause),
         ReadError::Undecodable(_) => internal("a compressed object is damaged", cause),
         ReadError::Mismatch(_) => internal("an object does not match its checksum", cause),

@@ -1,6 +1,7 @@
 //! A gateway's clients of the remotes, and their health.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -14,13 +15,13 @@ use enfilade_crypto::Keyring;
 use enfilade_placement::RequestId;
 use enfilade_remote::s3::S3Client;
 use enfilade_remote::webhook::Webhook;
-use enfilade_remote::{RemoteError, TierStore};
+use enfilade_remote::{Meter, RemoteError, TierStore};
 use parking_lot::Mutex;
 use prometheus::Registry;
 use tokio::sync::OnceCell;
 use tokio_util::sync::CancellationToken;
 
-use super::metrics::RemoteMetrics;
+use super::metrics::{RemoteMetrics, Traffic};
 use super::{Remote, RemoteKind, identity};
 use crate::path::view::View;
 
@@ -56,10 +57,24 @@ struct Entry {
     client: OnceCell<Client>,
     /// The marker's owner, and the start of the read that found it.
     owner: Mutex<Option<(String, Duration)>>,
+    /// The start and the result of the last read on behalf of writers, which all wait for one.
+    asked: tokio::sync::Mutex<Option<(Duration, Result<String, RemoteError>)>>,
     fault: Mutex<Option<String>>,
+    traffic: Arc<Traffic>,
 }
 
 impl Entry {
+    fn new(remote: Remote, metrics: &RemoteMetrics) -> Self {
+        Self {
+            traffic: Arc::new(metrics.traffic(&remote)),
+            remote: Arc::new(remote),
+            client: OnceCell::new(),
+            owner: Mutex::default(),
+            asked: tokio::sync::Mutex::default(),
+            fault: Mutex::default(),
+        }
+    }
+
     async fn read_owner(&self, env: &Env, store: &TierStore) -> Result<String, RemoteError> {
         let start = env.clock.now();
         let owner = store.expected_marker().await?.owner;
@@ -80,11 +95,25 @@ impl Entry {
 
     /// The owner in the document, unless that is `us`; then the owner in the marker.
     async fn owner(&self, env: &Env, store: &TierStore, us: &str) -> Result<String, RemoteError> {
-        let (known, now) = (self.owner.lock().clone(), env.clock.now());
-        match known {
-            _ if self.remote.owner != us => Ok(self.remote.owner.clone()),
-            Some((owner, at)) if now.saturating_sub(at) < OWNER_LEASE => Ok(owner),
-            _ => self.read_owner(env, store).await,
+        if self.remote.owner != us {
+            return Ok(self.remote.owner.clone());
+        }
+        let trusted = || {
+            let (owner, at) = self.owner.lock().clone()?;
+            (env.clock.now().saturating_sub(at) < OWNER_LEASE).then_some(owner)
+        };
+        if let Some(owner) = trusted() {
+            return Ok(owner);
+        }
+        let (arrived, mut asked) = (env.clock.now(), self.asked.lock().await);
+        match (trusted(), &*asked) {
+            (Some(owner), _) => Ok(owner),
+            (None, Some((start, result))) if *start > arrived => result.clone(),
+            _ => {
+                let (start, result) = (env.clock.now(), self.read_owner(env, store).await);
+                *asked = Some((start, result.clone()));
+                result
+            }
         }
     }
 
@@ -153,8 +182,28 @@ impl Remotes {
 
     /// Whether the last operation on a remote failed.
     pub(crate) fn is_failing(&self, id: RemoteId) -> bool {
-        self.cached(id)
-            .is_some_and(|entry| entry.fault.lock().is_some())
+        self.fault(id).is_some()
+    }
+
+    /// The error of the last operation on a remote, if that failed.
+    pub(crate) fn fault(&self, id: RemoteId) -> Option<String> {
+        self.cached(id)?.fault.lock().clone()
+    }
+
+    /// Whether a remote responds to a request that concerns no object. A webhook has none.
+    pub(crate) async fn responds(&self, id: RemoteId) -> bool {
+        match self.client(id).await {
+            Ok((_, Client::Tier(store))) => store.expected_marker().await.is_ok(),
+            Ok((_, Client::Bucket(client))) => client.probe().await.is_ok(),
+            Ok((_, Client::Webhook(_))) | Err(_) => false,
+        }
+    }
+
+    /// Gives this gateway an equal part of a remote's bandwidth limit.
+    pub(crate) fn share_bandwidth(&self, id: RemoteId, gateways: u64) {
+        if let Some(entry) = self.cached(id) {
+            entry.traffic.gateways.store(gateways, Ordering::Relaxed);
+        }
     }
 
     /// Looks up a remote in the cached documents.
@@ -273,18 +322,15 @@ impl Remotes {
                 let id = remote.id;
                 let unchanged = old.get(&id).is_some_and(|entry| *entry.remote == remote);
                 let kept = unchanged.then(|| old.remove(&id)).flatten();
-                let entry = kept.unwrap_or_else(|| {
-                    Arc::new(Entry {
-                        remote: Arc::new(remote),
-                        client: OnceCell::new(),
-                        owner: Mutex::default(),
-                        fault: Mutex::default(),
-                    })
-                });
+                let entry = kept.unwrap_or_else(|| Arc::new(Entry::new(remote, &self.metrics)));
                 cache.entries.insert(id, entry);
             }
             for entry in old.values() {
-                self.metrics.forget(&entry.remote.name);
+                let name = &entry.remote.name;
+                self.metrics.forget(name);
+                if cache.entries.values().all(|new| new.remote.name != *name) {
+                    self.metrics.forget_traffic(name);
+                }
             }
             cache.documents = Arc::downgrade(&documents);
         }
@@ -301,8 +347,9 @@ impl Remotes {
         let entry = self.cached(id).ok_or_else(unknown)?;
         let client = entry.client.get_or_try_init(|| async {
             let (remote, keyring) = (Arc::clone(&entry.remote), self.keyring.clone());
+            let meter = Meter::new(Arc::<Traffic>::clone(&entry.traffic));
             // Opening reads the system's certificates.
-            let opened = env::spawn_blocking(move || open(&remote, &keyring)).await;
+            let opened = env::spawn_blocking(move || open(&remote, &keyring, meter)).await;
             opened.map_err(|error| RemoteError::Unavailable(error.to_string()))?
         });
         let client = client.await.cloned();
@@ -352,6 +399,11 @@ impl Remotes {
                 let name = [tier.name.as_str()];
                 metrics.bytes.with_label_values(&name).set(usage.bytes);
                 metrics.damaged.with_label_values(&name).set(usage.damaged);
+                let days = tier.options.billed_days(&tier.endpoint.location);
+                metrics
+                    .minimum_days
+                    .with_label_values(&name)
+                    .set(days.into());
             }
         }
         futures::future::join_all(remotes.iter().map(|remote| self.check(remote))).await;
@@ -379,13 +431,18 @@ impl Remotes {
     }
 }
 
-fn open(remote: &Remote, keyring: &Keyring) -> Result<Client, RemoteError> {
-    let (endpoint, credentials) = (&remote.endpoint, || remote.credentials(keyring));
-    Ok(match remote.kind {
-        RemoteKind::Tier => Client::Tier(remote.open_tier(keyring)?),
-        RemoteKind::Bucket => Client::Bucket(S3Client::open(endpoint, &credentials()?)?),
-        RemoteKind::Webhook => Client::Webhook(Webhook::open(endpoint, &credentials()?)?),
-    })
+fn open(remote: &Remote, keyring: &Keyring, meter: Meter) -> Result<Client, RemoteError> {
+    let (endpoint, options) = (&remote.endpoint, &remote.options);
+    let credentials = || remote.credentials(keyring);
+    match remote.kind {
+        RemoteKind::Tier => remote.metered_tier(keyring, meter).map(Client::Tier),
+        RemoteKind::Bucket => {
+            S3Client::open_with(endpoint, &credentials()?, options, meter).map(Client::Bucket)
+        }
+        RemoteKind::Webhook => {
+            Webhook::open_with(endpoint, &credentials()?, options, meter).map(Client::Webhook)
+        }
+    }
 }
 
 fn wrong_kind(remote: &Remote, wanted: RemoteKind) -> RemoteError {
@@ -418,12 +475,7 @@ mod tests {
             secret_key: "secret".to_owned(),
         };
         let store = TierStore::open(&remote.endpoint, &keys).unwrap();
-        let entry = Entry {
-            remote: Arc::new(remote),
-            client: OnceCell::new(),
-            owner: Mutex::default(),
-            fault: Mutex::default(),
-        };
+        let entry = Entry::new(remote, &RemoteMetrics::new(&Registry::new()).unwrap());
         let read = entry.read_owner(&Env::seeded(1), &store).await.ok();
         assert_eq!(entry.owner.into_inner().map(|(owner, _)| owner), read);
         read

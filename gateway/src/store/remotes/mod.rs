@@ -17,7 +17,8 @@ use enfilade_core::api::document::{DocumentKey, Documents};
 use enfilade_core::api::residency::RemoteId;
 use enfilade_core::api::work::{RemoteUsage, WorkStatus};
 use enfilade_crypto::Keyring;
-use enfilade_remote::{Credentials, Endpoint, RemoteError, TierStore};
+use enfilade_remote::s3::S3Client;
+use enfilade_remote::{Credentials, Endpoint, Location, Meter, Options, RemoteError, TierStore};
 use serde::{Deserialize, Serialize};
 
 pub use self::clients::{OWNER_LEASE, Remotes};
@@ -50,6 +51,26 @@ impl fmt::Display for RemoteKind {
             Self::Webhook => "webhook",
         })
     }
+}
+
+/// Something that a provider charges for: requests by the thousand, and bytes by the GiB.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Price {
+    /// PUT and POST requests.
+    Write,
+    /// GET and HEAD requests.
+    Read,
+    /// Requests to restore an archived object.
+    Restore,
+    /// Bytes sent to the provider.
+    Upload,
+    /// Bytes that leave the provider's network.
+    Download,
+    /// Bytes read from the storage class.
+    Retrieval,
+    /// Bytes stored for 30 days.
+    Storage,
 }
 
 /// Credentials as they are stored.
@@ -86,6 +107,16 @@ pub struct Remote {
     /// The term of ownership. There is none if the cluster has owned the tier from its beginning.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     term: Option<u32>,
+    /// Its further settings. They require level 3.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub options: Options,
+    /// The prices of a tier, in billionths of any currency. They require level 3.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub prices: BTreeMap<Price, u64>,
+}
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
 }
 
 impl Remote {
@@ -102,6 +133,8 @@ impl Remote {
             marker: 0,
             credentials: StoredCredentials::None,
             term: None,
+            options: Options::default(),
+            prices: BTreeMap::new(),
         }
     }
 
@@ -185,7 +218,35 @@ impl Remote {
 
     /// Creates a client for a tier that expects its marker.
     pub fn open_tier(&self, keyring: &Keyring) -> Result<TierStore, RemoteError> {
-        Ok(TierStore::open(&self.endpoint, &self.credentials(keyring)?)?.expecting(self.marker))
+        self.metered_tier(keyring, Meter::default())
+    }
+
+    fn metered_tier(&self, keyring: &Keyring, meter: Meter) -> Result<TierStore, RemoteError> {
+        let credentials = self.credentials(keyring)?;
+        let tier = TierStore::open_with(&self.endpoint, &credentials, &self.options, meter)?;
+        Ok(tier.expecting(self.marker))
+    }
+
+    /// Creates a client for a bucket.
+    pub fn open_bucket(&self, keyring: &Keyring) -> Result<S3Client, RemoteError> {
+        let (credentials, meter) = (self.credentials(keyring)?, Meter::default());
+        S3Client::open_with(&self.endpoint, &credentials, &self.options, meter)
+    }
+
+    /// Creates a client for a tier whose marker may be missing.
+    pub fn open_unmarked(&self, keyring: &Keyring) -> Result<TierStore, RemoteError> {
+        let (credentials, meter) = (self.credentials(keyring)?, Meter::default());
+        TierStore::open_with(&self.endpoint, &credentials, &self.options, meter)
+    }
+
+    /// Whether it is a tier in an object store.
+    pub fn is_cloud(&self) -> bool {
+        self.kind == RemoteKind::Tier && !matches!(self.endpoint.location, Location::Folder(_))
+    }
+
+    /// Whether it keeps its data in an offline class.
+    pub fn archives(&self) -> bool {
+        self.options.is_offline(&self.endpoint.location)
     }
 
     fn context(&self) -> Vec<u8> {

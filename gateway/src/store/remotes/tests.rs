@@ -22,6 +22,18 @@ fn the_document_format_is_pinned() {
 }
 
 #[test]
+fn the_settings_of_level_3_are_pinned() {
+    let golden = include_str!("../../tiering/golden/level3-remote.txt").trim_end();
+    let remote: Remote = serde_json::from_str(golden).unwrap();
+    assert!(remote.archives() && remote.options.trusted_checksum().is_some());
+    assert_eq!(
+        (remote.prices.len(), remote.prices[&Price::Storage]),
+        (7, 7)
+    );
+    assert_eq!(String::from_utf8(remote.encode()).unwrap(), golden);
+}
+
+#[test]
 fn secrets_open_only_with_the_keyring_and_for_their_remote() {
     let (keyring, mut remote) = (Keyring::ephemeral(), cold(1));
     let keys = Credentials::Keys {

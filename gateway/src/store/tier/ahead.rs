@@ -7,6 +7,7 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::stream::{self, BoxStream};
@@ -14,19 +15,66 @@ use futures::{StreamExt as _, TryStreamExt as _};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
+use super::backoff::Backoff;
 use super::format::{BLOCK_LEN, CHUNK_LEN};
 use super::transfers::STREAMS_MAX;
 use crate::path::types::TierError;
+use crate::store::Store;
 
-type Blocks = BoxStream<'static, Result<Bytes, TierError>>;
+pub(super) type Blocks = BoxStream<'static, Result<Bytes, TierError>>;
 
 /// One task that fetches a chunk. It ends when it is dropped.
 type Fetch = JoinSet<Result<Blocks, TierError>>;
 
+/// Like [`read`]. A job has `patience`: its read waits out an outage once it has begun. It also
+/// starts with all streams, because it is never abandoned.
+pub(super) fn read_patiently(
+    store: &Store,
+    range: Range<u64>,
+    patience: Option<Duration>,
+    open: impl Fn(Range<u64>) -> Blocks + Clone + Send + Sync + 'static,
+) -> Blocks {
+    let (env, budget) = (store.env.clone(), Arc::clone(&store.transfers.ahead));
+    let window = patience.map_or(0, |_| STREAMS_MAX);
+    let open = move |range| read(range, Arc::clone(&budget), window, open.clone());
+    let (blocks, start) = (open(range.clone()), range.start);
+    let state = (
+        blocks,
+        range,
+        Backoff::new(patience.unwrap_or_default()),
+        env,
+        open,
+    );
+    let blocks = stream::try_unfold(state, move |mut state| async move {
+        let (blocks, rest, backoff, env, open) = &mut state;
+        loop {
+            match blocks.try_next().await {
+                Ok(block) => {
+                    rest.start += block.as_ref().map_or(0, |block| block.len() as u64);
+                    backoff.reset();
+                    return Ok(block.map(|block| (block, state)));
+                }
+                Err(error @ TierError::Unavailable(_)) if rest.start > start => {
+                    *blocks = open(rest.clone());
+                    env.clock.sleep(backoff.next(env).ok_or(error)?).await;
+                }
+                Err(error) => return Err(error),
+            }
+        }
+    });
+    blocks.fuse().boxed()
+}
+
+/// The part of a range that lies in its first chunk.
+pub(super) fn first_part(&Range { start, end }: &Range<u64>) -> Range<u64> {
+    start..end.min((start + 1).next_multiple_of(CHUNK_LEN))
+}
+
 /// Reads `range` of the stored bytes. `open` reads a range within one chunk.
-pub(super) fn read(
+fn read(
     range: Range<u64>,
     budget: Arc<Semaphore>,
+    window: usize,
     open: impl Fn(Range<u64>) -> Blocks + Send + 'static,
 ) -> Blocks {
     let reader = Reader {
@@ -34,7 +82,7 @@ pub(super) fn read(
         budget,
         front: stream::empty().boxed(),
         ahead: VecDeque::new(),
-        window: 0,
+        window,
         rest: range,
     };
     let blocks = stream::try_unfold(reader, |mut reader| async {
@@ -71,7 +119,7 @@ impl<F: Fn(Range<u64>) -> Blocks> Reader<F> {
                 },
                 None if self.rest.is_empty() => return Ok(None),
                 None => {
-                    let range = self.next_range();
+                    let range = first_part(&self.rest);
                     self.rest.start = range.end;
                     (self.open)(range)
                 }
@@ -79,14 +127,9 @@ impl<F: Fn(Range<u64>) -> Blocks> Reader<F> {
         }
     }
 
-    fn next_range(&self) -> Range<u64> {
-        let Range { start, end } = self.rest;
-        start..end.min((start + 1).next_multiple_of(CHUNK_LEN))
-    }
-
     fn fetch_ahead(&mut self) {
         while self.ahead.len() < self.window && !self.rest.is_empty() {
-            let range = self.next_range();
+            let range = first_part(&self.rest);
             let size = (range.end - range.start).next_multiple_of(BLOCK_LEN);
             let size = u32::try_from(size).expect("at most a chunk");
             let Ok(lease) = Arc::clone(&self.budget).try_acquire_many_owned(size) else {
@@ -109,8 +152,6 @@ impl<F: Fn(Range<u64>) -> Blocks> Reader<F> {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use parking_lot::Mutex;
 
     use super::*;
@@ -149,7 +190,7 @@ mod tests {
             };
             stream::once(response).boxed()
         };
-        (read(range, Arc::clone(budget), open), tier)
+        (read(range, Arc::clone(budget), 0, open), tier)
     }
 
     fn budget_of(chunks: usize) -> Arc<Semaphore> {

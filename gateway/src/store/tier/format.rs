@@ -10,6 +10,7 @@ use enfilade_placement::{BucketId, ClusterId, Incarnation, Stamp};
 use enfilade_remote::{Listed, RemoteError, TierStore};
 use futures::{StreamExt, TryStreamExt, stream};
 
+use super::pack::{self, Part};
 use crate::path::types::TierError;
 
 /// Stored bytes in a block.
@@ -34,7 +35,7 @@ const TRAILER_FIXED: u64 = 8 + 8 + 2 + 8 + 8;
 const TRAILER_MAX: u64 = TRAILER_FIXED + enfilade_core::api::key::KEY_LEN_MAX as u64;
 
 /// Chunks of one copy that are deleted at the same time.
-const DELETES_IN_FLIGHT: usize = 8;
+pub(crate) const DELETES_IN_FLIGHT: usize = 8;
 
 /// The name of a copy. It is never reused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -45,28 +46,43 @@ pub(crate) struct CopyName {
     /// The job that wrote the copy.
     pub(crate) job: JobId,
     pub(crate) chunks: u64,
+    /// Its place in a [`pack`], whose other members have the same fields otherwise.
+    pub(crate) slot: Option<u8>,
 }
 
 impl CopyName {
     /// Parses the form that `Display` writes, and no other.
     pub(crate) fn parse(text: &str) -> Option<Self> {
         let mut fields = text.split('-');
+        let slot = pack::member(text).map(|(_, slot)| slot);
         let name = Self {
             random: u128::from_str_radix(fields.next()?, 16).ok()?,
             cluster: fields.next()?.parse().ok()?,
             incarnation: fields.next()?.parse().ok()?,
             job: JobId(u64::from_str_radix(fields.next()?, 16).ok()?),
-            chunks: fields.next()?.parse().ok()?,
+            chunks: match slot {
+                Some(_) => 1,
+                None => fields.next()?.parse().ok()?,
+            },
+            slot,
         };
         (name.to_string() == text).then_some(name)
+    }
+
+    /// A number that no other copy has.
+    pub(crate) fn id(&self) -> u128 {
+        self.random ^ u128::from(self.slot.unwrap_or(0)) << 64
     }
 }
 
 impl fmt::Display for CopyName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (random, cluster, incarnation) = (self.random, self.cluster, self.incarnation);
-        let (job, chunks) = (self.job.0, self.chunks);
-        write!(f, "{random:032x}-{cluster}-{incarnation}-{job:x}-{chunks}")
+        write!(f, "{random:032x}-{cluster}-{incarnation}-{:x}-", self.job.0)?;
+        match self.slot {
+            Some(slot) => write!(f, "p{slot:03}"),
+            None => write!(f, "{}", self.chunks),
+        }
     }
 }
 
@@ -80,20 +96,26 @@ pub(crate) enum Component {
 }
 
 impl Component {
-    /// The name of this object of the copy `name`.
+    /// The name of this object of the copy `name`. A member of a pack shares the object of its
+    /// chunk, and has one for its manifest only once that has changed.
     pub(crate) fn object(self, name: &str) -> String {
-        let folder = name.get(..2).unwrap_or("00");
+        let stem = match (pack::member(name), self) {
+            (Some((pack, _)), Self::Chunk(_)) => return Part::Data.object(pack),
+            (Some((pack, slot)), _) => format!("{}/{slot:03}", pack::folder(pack)),
+            (None, _) => format!("{OBJECTS}{}/{name}", name.get(..2).unwrap_or("00")),
+        };
         match self {
-            Self::Chunk(index) => format!("{OBJECTS}{folder}/{name}.{index}"),
-            Self::Manifest => format!("{OBJECTS}{folder}/{name}.json"),
-            Self::Tombstone => format!("{OBJECTS}{folder}/{name}.deleted"),
+            Self::Chunk(index) => format!("{stem}.{index}"),
+            Self::Manifest => format!("{stem}.json"),
+            Self::Tombstone => format!("{stem}.deleted"),
         }
     }
 
-    /// The copy and the component that a listed object is; `None` for a foreign object.
+    /// The copy and the component that a listed object is; `None` for any of a pack, or a
+    /// foreign one.
     pub(crate) fn parse(object: &str) -> Option<(&str, Self)> {
         let (name, suffix) = object.rsplit_once('/')?.1.split_once('.')?;
-        CopyName::parse(name)?;
+        CopyName::parse(name).filter(|name| name.slot.is_none())?;
         let component = match suffix {
             "json" => Self::Manifest,
             "deleted" => Self::Tombstone,
@@ -224,13 +246,43 @@ impl Trailer {
     }
 }
 
-/// Reads the trailer of a listed chunk.
+/// Checks that a part of a copy exists. A pack's index that cannot be read is taken to list it.
+///
+/// # Errors
+/// `Damaged` if it is missing.
+pub(crate) async fn find(store: &TierStore, name: &str, part: Component) -> Result<(), TierError> {
+    let found = store.head(&part.object(name)).await.map(drop);
+    let needs_index = match (&found, part) {
+        (Ok(()), Component::Chunk(_)) | (Err(RemoteError::NotFound(_)), Component::Manifest) => {
+            pack::member(name)
+        }
+        _ => None,
+    };
+    let Some((pack, slot)) = needs_index else {
+        return Ok(found?);
+    };
+    match Part::Index.table(store, pack).await {
+        Ok(None) => Ok(found?),
+        Ok(Some(table)) if !table.slots.contains_key(&slot) => Err(Part::Index.lacks(pack, slot)),
+        Ok(Some(_)) | Err(TierError::Damaged(_)) => Ok(()),
+        Err(error) => Err(error),
+    }
+}
+
+/// Reads the trailer of a listed chunk of the copy `name`.
 ///
 /// # Errors
 /// `Damaged` if the object is missing or has no valid trailer.
-pub(crate) async fn read_trailer(store: &TierStore, chunk: &Listed) -> Result<Trailer, TierError> {
+pub(crate) async fn read_trailer(
+    store: &TierStore,
+    name: &str,
+    chunk: &Listed,
+) -> Result<Trailer, TierError> {
     let invalid = || TierError::Damaged(format!("{} has no valid trailer", chunk.name));
-    let (name, _) = Component::parse(&chunk.name).ok_or_else(invalid)?;
+    if let Some((pack, slot)) = pack::member(name) {
+        let member = Part::Data.read(store, pack, slot).await?;
+        return Trailer::decode(name, &member).ok_or_else(invalid);
+    }
     if chunk.len < TRAILER_FIXED {
         return Err(invalid());
     }
@@ -246,7 +298,7 @@ pub(crate) async fn read_trailer(store: &TierStore, chunk: &Listed) -> Result<Tr
     Trailer::decode(name, &bytes).ok_or_else(invalid)
 }
 
-/// Deletes every object of a copy. The manifest goes first and the tombstone last, so that an
+/// Deletes a copy that is in no pack. The manifest goes first and the tombstone last, so that an
 /// interrupted deletion leaves nothing that recovery would accept.
 pub(crate) async fn delete_copy(store: &TierStore, name: &str) -> Result<(), RemoteError> {
     let chunks = CopyName::parse(name).map_or(0, |name| name.chunks);

@@ -1,19 +1,24 @@
 //! The copies of versions on tiers and in adopted buckets: their format, and reads from them.
 
 mod ahead;
+pub(crate) mod backoff;
 pub(crate) mod format;
 pub(crate) mod lift;
+pub(crate) mod pack;
 pub(crate) mod read;
 mod seal;
 mod source;
 pub(crate) mod transfers;
 
+use enfilade_core::api::level::Level;
+use enfilade_core::api::record::ObjectRecord;
 use enfilade_core::api::residency::RemoteId;
 use enfilade_remote::RemoteError;
 
 use self::format::CopyName;
 use crate::path::types::TierError;
 use crate::store::Store;
+use crate::store::remotes::Remote;
 
 /// The name of a remote, for messages and as a storage class.
 pub(crate) fn name_of(store: &Store, remote: RemoteId) -> String {
@@ -26,6 +31,7 @@ impl From<RemoteError> for TierError {
     fn from(error: RemoteError) -> Self {
         match error {
             RemoteError::NotFound(_) => Self::Damaged(error.to_string()),
+            RemoteError::Archived(_) => Self::Offline(error.to_string()),
             _ => Self::Unavailable(error.to_string()),
         }
     }
@@ -41,4 +47,25 @@ pub(crate) fn is_ours(store: &Store, tier: RemoteId, name: &str) -> bool {
     (id.cluster, id.incarnation) == (root.cluster, root.incarnation)
         && remote.with_term(id.random) == id.random
         && remote.is_owned(&root, &store.view.documents())
+}
+
+/// Whether new copies of small versions on a tier are members of packs.
+pub(crate) fn takes_packs(store: &Store, tier: &Remote) -> bool {
+    tier.is_cloud() && Level::new(store.view.root().level) >= Level::THIRD
+}
+
+/// Whether a new copy of a version is such a member. Many parts would make its manifest too long.
+pub(crate) fn is_packed(store: &Store, tier: &Remote, record: &ObjectRecord) -> bool {
+    record.stored_len() < pack::PACKED_MAX && record.parts.len() <= 100 && takes_packs(store, tier)
+}
+
+/// Whether a version has data only on tiers with an offline class.
+pub(crate) fn is_archived(store: &Store, record: &ObjectRecord) -> bool {
+    let mut copies = record.residency().copies.iter();
+    !record.is_local() && copies.all(|copy| is_archive(store, copy.remote))
+}
+
+/// Whether a tier keeps its data in an offline class.
+pub(crate) fn is_archive(store: &Store, tier: RemoteId) -> bool {
+    store.remotes.get(tier).is_some_and(|tier| tier.archives())
 }

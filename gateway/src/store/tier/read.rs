@@ -3,7 +3,7 @@
 //! A block from a tier is verified before any of its bytes is returned.
 
 use std::ops::Range;
-use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use enfilade_core::api::key::ObjectKey;
@@ -15,8 +15,9 @@ use futures::stream::{self, BoxStream};
 use futures::{StreamExt, TryStreamExt};
 
 use super::format::{self, BLOCK_LEN, CHUNK_LEN, CRC_LEN, Component};
+use super::pack::{self, Part};
 use super::source::read_source;
-use super::{ahead, name_of};
+use super::{ahead, is_archive, name_of};
 use crate::path::types::{ReadError, ReadStream, TierError};
 use crate::store::Store;
 
@@ -39,6 +40,17 @@ pub(crate) async fn read_stored(
     found: FetchedObject,
     range: Range<u64>,
 ) -> Result<ReadStream, ReadError> {
+    read_patiently(store, at, found, range, None).await
+}
+
+/// Like [`read_stored`]. An outage of the last location must last for `patience` to end the read.
+pub(crate) async fn read_patiently(
+    store: &Store,
+    at: &ObjectKey,
+    found: FetchedObject,
+    range: Range<u64>,
+    patience: Option<Duration>,
+) -> Result<ReadStream, ReadError> {
     if found.record.is_local() && found.record.residency().copies.is_empty() {
         return store.path.read(at.clone(), found.into(), range).await;
     }
@@ -51,6 +63,7 @@ pub(crate) async fn read_stored(
         current: None,
         begun: false,
         reloads: 0,
+        patience,
     });
     // Boxed, so that reads of local versions do not carry this larger future.
     let first = Box::pin(reader.next()).await?;
@@ -76,7 +89,8 @@ fn locations(store: &Store, record: &ObjectRecord) -> Vec<Location> {
         .flat_map(|state| copies.iter().rev().filter(move |copy| copy.state == state))
         .collect();
     copies.sort_by_cached_key(|copy| {
-        copy.state != CopyState::Damaged && !store.remotes.is_failing(copy.remote)
+        let is_sound = copy.state != CopyState::Damaged && !store.remotes.is_failing(copy.remote);
+        (is_sound, !is_archive(store, copy.remote))
     });
     copies
         .into_iter()
@@ -95,6 +109,7 @@ struct VersionReader {
     current: Option<(Location, ReadStream)>,
     begun: bool,
     reloads: u32,
+    patience: Option<Duration>,
 }
 
 impl VersionReader {
@@ -122,7 +137,19 @@ impl VersionReader {
                 },
             };
             self.current = None;
-            first_error.get_or_insert(error);
+            // A restore helps if the other copies are damaged, and is needless if one returns.
+            if let (None, _)
+            | (
+                Some(ReadError::Tier(TierError::Damaged(_))),
+                ReadError::Tier(TierError::Offline(_)),
+            )
+            | (
+                Some(ReadError::Tier(TierError::Offline(_))),
+                ReadError::Tier(TierError::Unavailable(_)),
+            ) = (&first_error, &error)
+            {
+                first_error = Some(error);
+            }
         }
     }
 
@@ -133,7 +160,12 @@ impl VersionReader {
                 let content = self.found.clone().into();
                 store.path.read(at.clone(), content, range).await?
             }
-            Location::Remote(copy) => read_copy(store, at, &self.found.record, copy, range).await?,
+            Location::Remote(copy) => {
+                let patience = self
+                    .patience
+                    .map(|it| it * u32::from(self.untried.is_empty()));
+                read_copy(store, at, &self.found.record, copy, (range, patience)).await?
+            }
         };
         self.current = Some((location, bytes));
         Ok(())
@@ -175,23 +207,27 @@ fn no_location() -> ReadError {
 ///
 /// # Errors
 /// When the first block cannot be fetched or is invalid.
-pub(crate) async fn read_copy(
+async fn read_copy(
     store: &Store,
     at: &ObjectKey,
     record: &ObjectRecord,
     copy: &RemoteCopy,
-    range: Range<u64>,
+    (range, patience): (Range<u64>, Option<Duration>),
 ) -> Result<ReadStream, TierError> {
     if copy.state == CopyState::Source {
-        return read_source(store, at, record, copy, range).await;
+        return read_source(store, at, record, copy, (range, patience)).await;
     }
     let tier_store = store.remotes.tier(copy.remote).await;
     let tier_store = tier_store.map_err(|error| TierError::Unavailable(error.to_string()));
     let tier_store = tier_store.map_err(|error| report(store, copy.remote, at, error))?;
+    // Only jobs are patient.
+    let tier_store = match patience {
+        None => tier_store.urgent(),
+        Some(_) => tier_store,
+    };
     let (name, len) = (copy.name.clone(), record.stored_len());
     let open = move |range| BlockReader::new(tier_store.clone(), &name, len, range).into_stream();
-    let budget = Arc::clone(&store.transfers.ahead);
-    let blocks = ahead::read(range.start..range.end.min(len), budget, open);
+    let blocks = ahead::read_patiently(store, range.start..range.end.min(len), patience, open);
     let (store, tier, at) = (store.clone(), copy.remote, at.clone());
     let mut blocks = blocks.map(move |block| {
         let block = block.map_err(|error| report(&store, tier, &at, error))?;
@@ -205,13 +241,14 @@ pub(crate) async fn read_copy(
 }
 
 /// Counts and logs a failed read, and names the tier in its error.
-fn report(store: &Store, tier: RemoteId, at: &ObjectKey, error: TierError) -> TierError {
+pub(crate) fn report(store: &Store, tier: RemoteId, at: &ObjectKey, error: TierError) -> TierError {
     let name = name_of(store, tier);
     match error {
         TierError::Unavailable(cause) => {
             store.remotes.report(tier, Err(&cause));
             TierError::Unavailable(format!("tier {name} is unavailable: {cause}"))
         }
+        TierError::Offline(_) => TierError::Offline(format!("the copy on tier {name} is archived")),
         TierError::Damaged(cause) => {
             store.path.metrics().tier_damaged_reads.inc();
             tracing::error!(tier = name, key = %at, cause, "a copy on a tier is damaged");
@@ -294,7 +331,14 @@ impl BlockReader {
                 let chunk = format::chunk_range(self.len, start / CHUNK_LEN);
                 let end = chunk.end.min(self.range.end.next_multiple_of(BLOCK_LEN));
                 let [from, to] = [start, end].map(|at| format::encoded_len(at - chunk.start));
-                let response = request(&self.store, &object(), from..to).await?;
+                let response = match pack::member(&self.name) {
+                    Some((pack, slot)) => {
+                        let mut member = Part::Data.read(&self.store, pack, slot).await?;
+                        let from = usize::try_from(from).unwrap_or(usize::MAX);
+                        stream::iter([Ok(member.split_off(from.min(member.len())))]).boxed()
+                    }
+                    None => request(&self.store, &object(), from..to).await?,
+                };
                 slot.insert((response, Bytes::new()))
             }
         };

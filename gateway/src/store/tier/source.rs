@@ -2,15 +2,19 @@
 
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use enfilade_core::api::key::ObjectKey;
 use enfilade_core::api::record::ObjectRecord;
 use enfilade_core::api::residency::RemoteCopy;
+use enfilade_remote::s3::S3Client;
 use enfilade_remote::{ByteStream, RemoteError};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use http::HeaderMap;
+use parking_lot::Mutex;
 
+use super::ahead::{self, Blocks};
 use super::seal::{plain_range, seal};
 use crate::path::digest::md5::Md5;
 use crate::path::types::{ReadError, ReadStream, TierError};
@@ -25,16 +29,17 @@ pub(crate) async fn read_source(
     at: &ObjectKey,
     record: &ObjectRecord,
     copy: &RemoteCopy,
-    range: Range<u64>,
+    (range, patience): (Range<u64>, Option<Duration>),
 ) -> Result<ReadStream, TierError> {
     let Some(encryption) = record.extensions().encryption() else {
-        return read_original(store, at, record, copy, range).await;
+        return read_original(store, at, record, copy, (range, patience)).await;
     };
     let key = Box::pin(store.kms.unwrap_key(encryption)).await;
     let key = key.map_err(|error| {
         TierError::Unavailable(format!("cannot encrypt the source of the import: {error}"))
     })?;
-    let plain = read_original(store, at, record, copy, plain_range(&range, record.len));
+    let plain = (plain_range(&range, record.len), patience);
+    let plain = read_original(store, at, record, copy, plain);
     Ok(seal(plain.await?, &key, range, record.len))
 }
 
@@ -45,7 +50,7 @@ async fn read_original(
     at: &ObjectKey,
     record: &ObjectRecord,
     copy: &RemoteCopy,
-    range: Range<u64>,
+    (range, patience): (Range<u64>, Option<Duration>),
 ) -> Result<ReadStream, TierError> {
     if range.is_empty() {
         return Ok(stream::empty().boxed());
@@ -54,7 +59,8 @@ async fn read_original(
     let opened = async {
         let client = remotes.bucket(remote).await.map_err(unavailable)?;
         let version = Some(copy.name.as_str()).filter(|name| !name.is_empty());
-        let get = client.get(&at.key, version, Some(range.clone()), Some(&record.etag));
+        let first = Some(ahead::first_part(&range));
+        let get = client.get(&at.key, version, first, Some(&record.etag));
         let (headers, body) = match get.await {
             // The credentials work, so waiting would not help, and would hold up the other objects.
             Err(error @ RemoteError::Denied(_)) if client.probe().await.is_ok() => {
@@ -67,8 +73,16 @@ async fn read_original(
         };
         let is_whole = range == (0..record.len);
         let md5 = md5_of(&record.etag, &headers).filter(|_| is_whole);
+        let original = Arc::new(Original {
+            client,
+            key: at.key.clone(),
+            version: version.map(str::to_owned),
+            etag: record.etag.clone(),
+            first: Mutex::new(Some(body)),
+        });
+        let open = move |range| Arc::clone(&original).open(range);
         let mut checked = CheckedBody {
-            body,
+            body: ahead::read_patiently(store, range.clone(), patience, open),
             left: range.end - range.start,
             md5: md5.map(|expected| (Md5::default(), expected)),
             held: Vec::new(),
@@ -90,6 +104,37 @@ async fn read_original(
     Ok(all
         .map_err(move |error| ReadError::Tier(report(error)))
         .boxed())
+}
+
+/// An object in an adopted bucket.
+struct Original {
+    client: S3Client,
+    key: String,
+    version: Option<String>,
+    etag: String,
+    /// The response for the first range, which was requested for its headers.
+    first: Mutex<Option<ByteStream>>,
+}
+
+impl Original {
+    fn open(self: Arc<Self>, range: Range<u64>) -> Blocks {
+        let first = self.first.lock().take();
+        let response = async move {
+            let (version, etag) = (self.version.as_deref(), Some(self.etag.as_str()));
+            match first {
+                Some(body) => Ok(body),
+                None => Ok((self
+                    .client
+                    .get(&self.key, version, Some(range), etag)
+                    .await?)
+                    .1),
+            }
+        };
+        stream::once(response)
+            .try_flatten()
+            .map_err(classify)
+            .boxed()
+    }
 }
 
 fn unavailable(error: RemoteError) -> TierError {
@@ -120,7 +165,7 @@ const TAIL: u64 = 256 << 10;
 
 /// A response body that must have a length, and may have to match an MD5.
 struct CheckedBody {
-    body: ByteStream,
+    body: Blocks,
     left: u64,
     md5: Option<(Md5, [u8; 16])>,
     /// The tail: at most [`TAIL`] bytes and one piece.
@@ -133,7 +178,7 @@ impl CheckedBody {
             let text = "the source of the import sent a wrong number of bytes";
             TierError::Unavailable(text.to_owned())
         };
-        while let Some(bytes) = self.body.try_next().await.map_err(classify)? {
+        while let Some(bytes) = self.body.try_next().await? {
             let left = self.left.checked_sub(bytes.len() as u64);
             self.left = left.ok_or_else(wrong_length)?;
             if let Some((md5, _)) = &mut self.md5 {

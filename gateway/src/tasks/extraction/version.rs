@@ -18,6 +18,7 @@ use futures::TryStreamExt as _;
 
 use crate::jobs::{JobError, TaskContext};
 use crate::store::rules::extraction::{Setting, Step};
+use crate::store::tier::is_archived;
 use crate::store::{AMENDMENTS_MAX, Change, Store, object_io};
 use crate::tasks::tiering::fetch;
 
@@ -55,6 +56,10 @@ pub(super) async fn settle(
         let (fields, failure) = match (setting.step(record), &reading) {
             (None, _) => return Ok(()),
             (Some(Step::Remove), _) => (None, None),
+            (Some(Step::Extract), None) if is_archived(store, record) => {
+                task.skip("archived; recall it, and extract again");
+                return Ok(());
+            }
             (Some(Step::Extract), None) => {
                 // The next attempt sees the changes to the record and the setting meanwhile.
                 reading = Some(read(task, at, found, setting.round).await?);

@@ -130,7 +130,7 @@ fn preconditions(seen: Option<&Replica>) -> HeaderMap {
 
 pub(super) struct Destination<'a> {
     store: &'a Store,
-    remote: RemoteId,
+    pub(super) remote: RemoteId,
     pub(super) client: S3Client,
     key: &'a str,
     /// The versions when they were first needed. A delivery looks for a version only before
@@ -157,17 +157,21 @@ impl<'a> Destination<'a> {
     /// Records the destination's health. Only a refusal of this very object is final; after any
     /// other error the message stays in the queue.
     pub(super) fn checked<T>(&self, result: Result<T, RemoteError>) -> Result<T, JobError> {
-        let remotes = &self.store.remotes;
-        match result {
-            Ok(value) => {
-                remotes.report(self.remote, Ok(()));
-                Ok(value)
-            }
-            Err(RemoteError::Changed(text)) => Err(JobError::Retry(text)),
-            Err(error) => Err(refusal::failure(&error).unwrap_or_else(|| {
-                remotes.report(self.remote, Err(&error.to_string()));
+        let value = result.map_err(|error| self.failure(error))?;
+        self.store.remotes.report(self.remote, Ok(()));
+        Ok(value)
+    }
+
+    /// As [`Self::checked`], for an error.
+    pub(super) fn failure(&self, error: RemoteError) -> JobError {
+        match error {
+            RemoteError::Changed(text) => JobError::Retry(text),
+            error => refusal::failure(&error).unwrap_or_else(|| {
+                self.store
+                    .remotes
+                    .report(self.remote, Err(&error.to_string()));
                 error.into()
-            })),
+            }),
         }
     }
 

@@ -4,6 +4,7 @@ mod backfill;
 mod delivery;
 mod destination;
 mod local;
+mod multipart;
 mod queue;
 mod refusal;
 mod removal;

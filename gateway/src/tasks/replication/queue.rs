@@ -34,6 +34,7 @@ impl Handler for Drainer {
         self.repair_overflow(task).await?;
         let visit = |entry| Box::pin(self.deliver(task, entry));
         task.drain(Duration::ZERO, visit).await?;
+        super::multipart::abort_forgotten(task, self.0).await?;
         self.repair_overflow(task).await
     }
 }

@@ -1,7 +1,6 @@
 //! Uploads one version to a destination, which checks every request against its MD5.
 
 use std::ops::Range;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -9,23 +8,20 @@ use bytes::{Bytes, BytesMut};
 use enfilade_core::api::extension::{KeySource, ReplicaOrigin};
 use enfilade_core::api::query::FetchedObject;
 use enfilade_core::api::record::{ChecksumAlgorithm, ChecksumScope, ObjectRecord};
-use enfilade_remote::RemoteError;
 use futures::StreamExt as _;
-use http::header::ETAG;
 use http::{HeaderMap, HeaderName, HeaderValue};
-use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::destination::{Destination, Replica};
 use super::local::LocalKey;
-use crate::jobs::{Backoff, JobError};
-use crate::path::types::{ReadError, ReadStream};
+use super::multipart;
+use crate::jobs::JobError;
+use crate::path::types::{ReadError, ReadStream, TierError};
 use crate::store::replication::origin;
 use crate::store::rules::lock::mode_name;
 use crate::store::rules::replication::Rule;
 use crate::store::text::attributes::ALGORITHMS;
 use crate::store::text::tags::to_header;
 use crate::store::text::{self, iso8601};
-use crate::store::tier::format::crc64;
 use crate::store::{StoreError, object_io};
 
 /// The largest object or part that keeps its boundaries, and so its ETag.
@@ -38,11 +34,6 @@ const PART_LEN: u64 = 16 << 20;
 const PARTS_MAX: u64 = 10_000;
 const PART_MIN: u64 = 5 << 20;
 pub(super) const METADATA_MAX: usize = 2048;
-
-/// The memory of all uploads of a process, in KiB. Each holds one part; a part that is larger, of
-/// an object above 1.2 TiB, takes the whole budget.
-const BUDGET_KIB: u32 = 128 << 10;
-static BUDGET: Semaphore = Semaphore::const_new(BUDGET_KIB as usize);
 
 /// The headers that describe a version to the destination.
 ///
@@ -144,9 +135,6 @@ pub(super) async fn send(
 ) -> Result<(), JobError> {
     let (len, checksum) = (found.record.len, found.record.checksum.clone());
     let parts = part_lens(len, &found.record.parts);
-    let largest = parts.iter().copied().max().unwrap_or(len);
-    let memory = reserve(largest).await;
-    let mut source = Source::open(local, found, 0..len).await?;
     let (client, key) = (&destination.client, local.key);
     headers.extend(marks.clone());
     let response = if parts.is_empty() {
@@ -158,25 +146,16 @@ pub(super) async fn send(
         {
             headers.insert(row.1, value);
         }
+        local.task.pace(len).await;
+        let _memory = local.task.reserve(destination.remote, len).await;
+        let mut source = Source::open(local, found, 0..len).await?;
         let body = source.take(len).await?;
         source.finish().await?;
         let put = |headers| client.put(key, headers, vec![body.clone()]);
         destination.commit(seen, headers, put).await?
     } else {
-        let upload = destination.checked(client.create_upload(key, headers).await)?;
-        let sent = send_parts(
-            (source, memory),
-            destination,
-            &upload,
-            &parts,
-            (seen, marks),
-        )
-        .await;
-        if sent.is_err() {
-            // If this fails too, the destination's lifecycle rules must remove the parts.
-            drop(client.abort_upload(key, &upload).await);
-        }
-        sent?
+        let subject = (local, destination, found);
+        Box::pin(multipart::send(subject, parts, headers, (seen, marks))).await?
     };
     let version = response.get("x-amz-version-id");
     let stored = destination.head(version.and_then(|id| id.to_str().ok()));
@@ -194,75 +173,15 @@ pub(super) async fn send(
     Ok(())
 }
 
-async fn reserve(len: u64) -> Option<SemaphorePermit<'static>> {
-    let kib = u32::try_from(len >> 10).map_or(BUDGET_KIB, |kib| kib.min(BUDGET_KIB));
-    BUDGET.acquire_many(kib).await.ok()
-}
-
-/// Sends the parts and completes the upload. An outage repeats only the request that it met, and
-/// its pauses leave the memory to other destinations.
-async fn send_parts(
-    (mut source, mut memory): (Source<'_>, Option<SemaphorePermit<'static>>),
-    destination: &Destination<'_>,
-    upload: &str,
-    parts: &[u64],
-    (seen, marks): (Option<&Replica>, HeaderMap),
-) -> Result<HeaderMap, JobError> {
-    let (client, key, task) = (&destination.client, source.local.key, source.local.task);
-    let largest = parts.iter().copied().max().unwrap_or(0);
-    let (mut etags, mut start) = (Vec::with_capacity(parts.len()), 0);
-    for (number, len) in (1..).zip(parts) {
-        let (mut body, mut backoff) = (source.take(*len).await?, Backoff::default());
-        let response = loop {
-            let sent = client.put_part(key, upload, number, HeaderMap::new(), vec![body.clone()]);
-            let sent = sent.await;
-            let is_outage = matches!(sent, Err(RemoteError::Unavailable(_)));
-            match destination.checked(sent) {
-                Err(error) if is_outage => {
-                    let crc = crc64(&[&body]);
-                    drop((body, memory));
-                    backoff.wait(task, error).await?;
-                    memory = reserve(largest).await;
-                    body = source.take_again(start..start + len, crc).await?;
-                }
-                result => break result?,
-            }
-        };
-        let etag = response.get(ETAG).and_then(|etag| etag.to_str().ok());
-        let missing = || JobError::Retry("the destination gave a part no ETag".to_owned());
-        etags.push(etag.ok_or_else(missing)?.to_owned());
-        start += len;
-    }
-    source.finish().await?;
-    drop(memory);
-    let (is_outage, mut backoff) = (AtomicBool::new(false), Backoff::default());
-    let complete = |headers| async {
-        let result = client.complete_upload(key, upload, &etags, headers).await;
-        let has_failed = matches!(result, Err(RemoteError::Unavailable(_)));
-        is_outage.store(has_failed, Ordering::Relaxed);
-        result
-    };
-    loop {
-        match destination.commit(seen, marks.clone(), &complete).await {
-            Err(error) if is_outage.swap(false, Ordering::Relaxed) => {
-                backoff.wait(task, error).await?;
-            }
-            result => return Ok(result?.0),
-        }
-    }
-}
-
 /// The plaintext of a version, wherever it is stored.
-struct Source<'a> {
-    local: &'a LocalKey<'a>,
-    found: FetchedObject,
+pub(super) struct Source {
     stream: ReadStream,
     rest: Bytes,
 }
 
-impl<'a> Source<'a> {
-    async fn open(
-        local: &'a LocalKey<'a>,
+impl Source {
+    pub(super) async fn open(
+        local: &LocalKey<'_>,
         found: FetchedObject,
         range: Range<u64>,
     ) -> Result<Self, JobError> {
@@ -272,10 +191,8 @@ impl<'a> Source<'a> {
             None => None,
         };
         let key = key.transpose().map_err(StoreError::Kms)?;
-        let stream = object_io::read(store, local.at(), found.clone(), key, range).await;
+        let stream = object_io::read(store, local.at(), found, key, range).await;
         Ok(Self {
-            local,
-            found,
             stream: stream.map_err(unreadable)?,
             rest: Bytes::new(),
         })
@@ -283,8 +200,7 @@ impl<'a> Source<'a> {
 
     /// The next `len` bytes. They are copied, so that a slow destination holds none of the
     /// buffers that clients' reads need.
-    async fn take(&mut self, len: u64) -> Result<Bytes, JobError> {
-        self.local.task.pace(len).await;
+    pub(super) async fn take(&mut self, len: u64) -> Result<Bytes, JobError> {
         let len = usize::try_from(len).map_err(|_| wrong_length())?;
         let mut buffer = BytesMut::with_capacity(len);
         while buffer.len() < len {
@@ -298,19 +214,8 @@ impl<'a> Source<'a> {
         Ok(buffer.freeze())
     }
 
-    /// Reads bytes again that had this CRC. The version's checksum covers only the first read.
-    async fn take_again(&mut self, range: Range<u64>, crc: u64) -> Result<Bytes, JobError> {
-        let len = range.end - range.start;
-        let source = Box::pin(Self::open(self.local, self.found.clone(), range));
-        let bytes = source.await?.take(len).await?;
-        let differs = || JobError::Retry("two reads of a part differ".to_owned());
-        (crc64(&[&bytes]) == crc)
-            .then_some(bytes)
-            .ok_or_else(differs)
-    }
-
     /// Reads to the end, where the stream reports a wrong checksum.
-    async fn finish(mut self) -> Result<(), JobError> {
+    pub(super) async fn finish(mut self) -> Result<(), JobError> {
         while self.rest.is_empty() {
             match self.stream.next().await {
                 Some(piece) => self.rest = piece.map_err(unreadable)?,
@@ -332,6 +237,9 @@ fn unreadable(error: ReadError) -> JobError {
         ReadError::Mismatch(_) | ReadError::Undecryptable(_) | ReadError::Undecodable(_) => {
             JobError::Failed(text)
         }
+        ReadError::Tier(TierError::Offline(_)) => JobError::Failed(format!(
+            "{text}; restore it, and run `enfilade replication backfill`"
+        )),
         _ => JobError::Retry(text),
     }
 }

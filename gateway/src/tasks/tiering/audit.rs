@@ -1,6 +1,7 @@
 //! Checks the copies on a tier against their records, and repairs them on request.
 
 use std::collections::HashSet;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use enfilade_core::api::command::Refusal;
 use enfilade_core::api::extension::Amendment;
@@ -11,33 +12,55 @@ use enfilade_core::api::root::Bucket;
 use enfilade_core::api::work::{Queue, ScannedVersion};
 use enfilade_placement::Stamp;
 use enfilade_remote::TierStore;
-use futures::TryStreamExt;
 use parking_lot::Mutex;
 
-use super::inventory::{exists, insist, require_owner};
+use super::check::Check;
+use super::inventory::{insist, require_owner};
 use super::manifest::{BucketDescription, Manifest};
 use super::recover::Follower;
 use super::sweep::Sweep;
 use super::{Goal, Local, contended, place, reload, sync_manifest};
 use crate::jobs::{DynHandler, Handler, JobError, JobSpec, TaskContext};
 use crate::path::types::TierError;
-use crate::store::tier::format::{self, Component};
 use crate::store::tier::is_ours;
-use crate::store::tier::read::BlockReader;
 use crate::store::{AMENDMENTS_MAX, Change};
 
 /// The handler of an audit or a sweep.
 pub(crate) fn handler(spec: &JobSpec) -> Option<Box<dyn DynHandler>> {
     match *spec {
-        JobSpec::Audit { tier, deep, repair } => Some(Box::new(Audit { tier, deep, repair })),
+        JobSpec::Audit { tier, deep, repair } => {
+            let depth = if deep { Depth::Deep } else { Depth::Quick };
+            Some(Box::new(Audit {
+                tier,
+                depth,
+                repair,
+            }))
+        }
+        JobSpec::Sample { tier, repair } => {
+            let depth = Depth::Sample;
+            Some(Box::new(Audit {
+                tier,
+                depth,
+                repair,
+            }))
+        }
         JobSpec::Sweep { tier, repair } => Some(Box::new(Sweep { tier, repair })),
         _ => None,
     }
 }
 
+/// The chunks that an audit downloads, besides those whose stored checksum is wrong.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Depth {
+    Quick,
+    /// The n-th chunk of a task with a probability of 1/n: about 20 of a hundred million.
+    Sample,
+    Deep,
+}
+
 struct Audit {
     tier: RemoteId,
-    deep: bool,
+    depth: Depth,
     repair: bool,
 }
 
@@ -52,6 +75,7 @@ impl Handler for Audit {
             task,
             tier_store: task.store().remotes.tier(self.tier).await?,
             described: Mutex::default(),
+            chunks: AtomicU64::new(0),
         };
         let buckets = root.buckets.values().map(|it| (it.clone(), String::new()));
         let select = |_: &Bucket, version: &ScannedVersion| {
@@ -71,6 +95,8 @@ struct Pass<'a> {
     tier_store: TierStore,
     /// The bucket descriptions that were found intact.
     described: Mutex<HashSet<String>>,
+    /// The chunks that could have been downloaded so far.
+    chunks: AtomicU64,
 }
 
 /// A copy under audit.
@@ -118,9 +144,16 @@ impl Pass<'_> {
         copy: &RemoteCopy,
     ) -> Result<(), JobError> {
         let was_damaged = copy.state == CopyState::Damaged;
+        let is_deep = self.job.depth == Depth::Deep;
         let cause = match insist(|| self.check_data(subject, record)).await {
-            Ok(()) if was_damaged && !self.job.deep => "an earlier check found it so".to_owned(),
-            Ok(()) => {
+            Ok(is_online) if was_damaged && !(is_deep && is_online) => {
+                "an earlier check found it so".to_owned()
+            }
+            Ok(is_online) => {
+                if is_deep && !is_online {
+                    self.task
+                        .skip("archived, so checked only by length and stored checksum");
+                }
                 if was_damaged {
                     self.mark(subject, false).await?;
                 }
@@ -140,40 +173,42 @@ impl Pass<'_> {
             Err(JobError::Failed(_)) => Err(JobError::Failed(format!(
                 "no intact copy is left to repair it from; {finding}"
             ))),
+            // The hourly pass of the tiering job finishes the repair.
+            Err(JobError::Waiting(cause)) => Err(JobError::Failed(format!(
+                "not repaired yet, because {cause}; {finding}"
+            ))),
             result => result.map(|()| self.repaired(subject, &finding)),
         }
     }
 
-    /// Checks the length of each chunk and, in a deep audit, its blocks and its trailer.
+    /// Returns whether all chunks are online.
     async fn check_data(
         &self,
         subject: &Subject<'_>,
         record: &ObjectRecord,
-    ) -> Result<(), TierError> {
-        let (tier_store, name, len) = (&self.tier_store, subject.name, record.stored_len());
-        self.task.pace(0).await;
-        if exists(tier_store, name, Component::Tombstone).await? {
-            return Err(TierError::Damaged("it is marked as deleted".to_owned()));
-        }
-        for index in 0..format::chunk_count(len) {
-            let chunk = tier_store
-                .head(&Component::Chunk(index).object(name))
-                .await?;
-            let expected = format::chunk_object_len(len, index, &subject.at.key);
-            if chunk.len != expected {
-                let text = format!("{} has {} bytes, not {expected}", chunk.name, chunk.len);
-                return Err(TierError::Damaged(text));
+    ) -> Result<bool, TierError> {
+        let downloads = |_| match self.job.depth {
+            Depth::Quick => false,
+            Depth::Sample => {
+                let count = self.chunks.fetch_add(1, Ordering::Relaxed) + 1;
+                self.task
+                    .store()
+                    .env
+                    .random
+                    .next_u64()
+                    .is_multiple_of(count)
             }
-            if self.job.deep {
-                self.task.pace(chunk.len).await;
-                let range = format::chunk_range(len, index);
-                let mut blocks =
-                    BlockReader::new(tier_store.clone(), name, len, range).into_stream();
-                while blocks.try_next().await?.is_some() {}
-                format::read_trailer(tier_store, &chunk).await?;
-            }
-        }
-        Ok(())
+            Depth::Deep => true,
+        };
+        let check = Check {
+            task: self.task,
+            tier_store: &self.tier_store,
+            name: subject.name,
+            key: &subject.at.key,
+            len: record.stored_len(),
+            downloads: &downloads,
+        };
+        check.run().await
     }
 
     async fn audit_manifest(&self, subject: &Subject<'_>) -> Result<(), JobError> {

@@ -7,9 +7,10 @@ use enfilade_core::api::key::ObjectKey;
 use enfilade_core::api::residency::RemoteId;
 use enfilade_core::api::root::Bucket;
 use enfilade_placement::Stamp;
-use enfilade_remote::{RemoteError, TierStore};
+use enfilade_remote::TierStore;
 use futures::TryStreamExt;
 
+use super::inventory::exists;
 use super::locks::{beyond, stronger};
 use super::manifest::{self, BUCKETS, BucketDescription, Manifest};
 use super::{contended, find_bucket, reload};
@@ -34,7 +35,27 @@ pub(crate) async fn describe_bucket(
     bucket: &Bucket,
 ) -> Result<Result<String, JobError>, TierError> {
     let slot = store.transfers.descriptions.slot(tier, bucket.id);
-    let mut sighting = slot.lock().await;
+    let (arrived, mut sighting) = (store.env.clock.now(), slot.lock().await);
+    // Those who have waited for an attempt share its failure.
+    if let Sighting::Refused { error, at } = &*sighting
+        && *at > arrived
+    {
+        return Err(error.clone());
+    }
+    let described = describe(store, (tier, tier_store), bucket, &mut sighting).await;
+    if let Err(error) = &described {
+        let (error, at) = (error.clone(), store.env.clock.now());
+        *sighting = Sighting::Refused { error, at };
+    }
+    described
+}
+
+async fn describe(
+    store: &Store,
+    (tier, tier_store): (RemoteId, &TierStore),
+    bucket: &Bucket,
+    sighting: &mut Sighting,
+) -> Result<Result<String, JobError>, TierError> {
     let root = store.view.root();
     let latest = root.buckets.get(&bucket.name);
     let bucket = latest.filter(|it| it.id == bucket.id).unwrap_or(bucket);
@@ -57,7 +78,8 @@ pub(crate) async fn describe_bucket(
             other.name
         ))));
     }
-    let present = is_present(found, &wanted)? && !matches!(*sighting, Sighting::Failed);
+    let present = is_present(found, &wanted)?
+        && !matches!(*sighting, Sighting::Failed | Sighting::Refused { .. });
     if !present {
         store.remotes.owned_tier(tier).await?;
         wanted.write(tier_store, &name).await?;
@@ -163,14 +185,14 @@ pub(crate) async fn sync_manifest(
 }
 
 /// Deletes a manifest that was written after garbage collection had removed its released copy.
-async fn delete_if_collected(tier_store: &TierStore, name: &str) -> Result<(), RemoteError> {
+async fn delete_if_collected(tier_store: &TierStore, name: &str) -> Result<(), TierError> {
     let has_chunks = CopyName::parse(name).is_some_and(|name| name.chunks > 0);
     let witness = match has_chunks {
         true => Component::Chunk(0),
         false => Component::Tombstone,
     };
-    match tier_store.head(&witness.object(name)).await {
-        Err(RemoteError::NotFound(_)) => tier_store.delete(&Component::Manifest.object(name)).await,
-        result => result.map(drop),
+    if !exists(tier_store, name, witness).await? {
+        tier_store.delete(&Component::Manifest.object(name)).await?;
     }
+    Ok(())
 }

@@ -3,28 +3,31 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use enfilade_core::api::command::GroupTime;
 use enfilade_core::api::key::ObjectKey;
 use enfilade_core::api::residency::{RemoteId, Restore};
 use enfilade_core::api::work::{Item, OutboxEntry, Queue};
 use enfilade_core::bugs::Bug;
 
+use super::erase::erase;
 use super::inventory::{has_lasting, outlives_release};
 use super::locks::{apply_lift, is_locked_on_tier};
-use super::upload::put_verified;
+use super::repack::Repack;
 use super::{Goal, find_bucket, moves, place, reload, rules, sync_manifest};
 use crate::jobs::{DynHandler, Handler, JobError, JobSpec, TaskContext};
-use crate::store::tier::format::{Component, delete_copy};
+use crate::store::tier::format::Component;
 
 /// The reason why a released copy stays on its tier.
 const LOCKED_ON_TIER: &str =
     "kept under a former owner's retention or legal hold; run `enfilade tier recover`";
 
-/// The handler of a move, or of a queue of manifests, garbage or recalls.
+/// The handler of a move, of repacking, or of a queue of manifests, garbage or recalls.
 pub(crate) fn handler(spec: &JobSpec) -> Option<Box<dyn DynHandler>> {
     match spec.clone() {
         JobSpec::Queue(Queue::Manifests(tier)) => Some(Box::new(Manifests(tier))),
         JobSpec::Queue(Queue::Garbage(tier)) => Some(Box::new(Garbage(tier))),
         JobSpec::Queue(Queue::Recalls) => Some(Box::new(Recalls)),
+        JobSpec::Repack { tier } => Some(Box::new(Repack(tier))),
         _ => moves::handler(spec),
     }
 }
@@ -49,7 +52,8 @@ async fn drain_owned<F: Future<Output = Result<(), JobError>> + Send>(
                 store.view.refresh().await?;
             }
             if store.remotes.owns(tier) != owns || store.remotes.get(tier) != *document {
-                return Err(JobError::Retry("the tier was changed".to_owned()));
+                // The next run reads the new document.
+                return Err(JobError::Interrupted);
             }
             if owns {
                 return work.await;
@@ -85,9 +89,9 @@ impl Manifests {
                 let tier_store = store.remotes.owned_tier(self.0).await?;
                 let tombstone = Component::Tombstone.object(&name);
                 match confirmed {
-                    true => put_verified(&tier_store, &tombstone, Bytes::new()).await?,
+                    true => tier_store.write(&tombstone, Bytes::new()).await?,
                     // No read depends on a copy that was never confirmed.
-                    false => delete_copy(&tier_store, &name).await?,
+                    false => erase(task, self.0, &name).await?,
                 }
             }
             Item::Message { .. } => apply_lift(task, self.0, &entry).await?,
@@ -113,6 +117,21 @@ impl Handler for Manifests {
 /// Deletes released copies once no read or metadata backup can need them.
 struct Garbage(RemoteId);
 
+impl Garbage {
+    /// Fails while the queue of manifests has set aside an entry that is as old as `since`.
+    async fn await_manifests(&self, task: &TaskContext, since: GroupTime) -> Result<(), JobError> {
+        let work = task.store().metadata.work();
+        let status = work.partition_status(task.partition()).await?;
+        let head = status
+            .queue(Queue::Manifests(self.0))
+            .and_then(|it| it.head);
+        match head.is_some_and(|(_, oldest)| oldest <= since) {
+            true => Err(JobError::Waiting("its tombstone may be queued".to_owned())),
+            false => Ok(()),
+        }
+    }
+}
+
 impl Handler for Garbage {
     async fn run(&self, task: &TaskContext) -> Result<(), JobError> {
         let remotes = &task.store().remotes;
@@ -124,13 +143,17 @@ impl Handler for Garbage {
             };
             let tier_store = remotes.tier(self.0).await?;
             // Without a tombstone, the release was discarded, or a sweep has deleted the copy.
-            if outlives_release(task.store(), self.0, &name, confirmed)
-                || (confirmed && !has_lasting(&tier_store, &name, Component::Tombstone).await?)
-            {
+            let is_marked = async || has_lasting(&tier_store, &name, Component::Tombstone).await;
+            let mut is_garbage = !confirmed || is_marked().await?;
+            if !is_garbage {
+                self.await_manifests(task, entry.since).await?;
+                is_garbage = is_marked().await?;
+            }
+            if !is_garbage || outlives_release(task.store(), self.0, &name, confirmed) {
                 task.skip("the copy is not this cluster's to delete, or is gone already");
                 return Ok(());
             }
-            delete_copy(&remotes.owned_tier(self.0).await?, &name).await?;
+            erase(task, self.0, &name).await?;
             task.progress(|progress| progress.objects += 1);
             Ok(())
         };

@@ -12,11 +12,13 @@ use enfilade_placement::{BucketId, PartitionId, Stamp};
 use enfilade_remote::{Listed, RemoteError, TierStore};
 use futures::{StreamExt, TryStreamExt, stream};
 
+use super::erase::table_of;
 use super::manifest::{BUCKETS, BucketDescription};
 use crate::jobs::{JobError, TaskContext};
 use crate::path::types::TierError;
 use crate::store::Store;
-use crate::store::tier::format::{Component, CopyName, OBJECTS, crc64};
+use crate::store::tier::format::{self, Component, CopyName, OBJECTS, crc64};
+use crate::store::tier::pack::{self, Part};
 use crate::store::tier::{is_ours, name_of};
 
 /// The most copies that a walk holds in memory, at about 500 bytes each. A larger folder is listed
@@ -35,12 +37,14 @@ const READS: u32 = 3;
 /// The most queue entries that a job remembers, at 16 bytes each.
 const RELEASES_MAX: usize = 500_000;
 
-/// The listed objects of one copy.
+/// The listed objects of one copy, or a whole pack.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct ListedCopy {
     pub(super) name: String,
     pub(super) id: CopyName,
     pub(super) has_manifest: bool,
+    /// Whether the manifest is an object of its own, and not only in the index of a pack.
+    pub(super) has_own_manifest: bool,
     pub(super) has_tombstone: bool,
     /// The number of chunks found, and one of them.
     pub(super) chunks: u64,
@@ -51,6 +55,30 @@ pub(super) struct ListedCopy {
 }
 
 impl ListedCopy {
+    fn new(name: &str, id: CopyName) -> Self {
+        Self {
+            name: name.to_owned(),
+            id,
+            has_manifest: false,
+            has_own_manifest: false,
+            has_tombstone: false,
+            chunks: 0,
+            chunk: None,
+            bytes: 0,
+            modified_ms: 0,
+        }
+    }
+
+    fn add(&mut self, component: Component, listed: Listed) {
+        self.bytes += listed.len;
+        self.modified_ms = self.modified_ms.max(listed.modified_ms);
+        match component {
+            Component::Manifest => (self.has_manifest, self.has_own_manifest) = (true, true),
+            Component::Tombstone => self.has_tombstone = true,
+            Component::Chunk(_) => (self.chunks, self.chunk) = (self.chunks + 1, Some(listed)),
+        }
+    }
+
     /// Whether the copy was finished and is not marked as deleted.
     pub(super) const fn is_complete(&self) -> bool {
         self.has_manifest && !self.has_tombstone
@@ -119,18 +147,28 @@ pub(super) async fn walk<F: Future<Output = Result<Verdict, JobError>> + Send>(
         while folder < 256 {
             let page = list_page(tier_store, folder, &last, PAGE).await?;
             folder += u16::from(page.len() < PAGE);
-            let start = |copy: ListedCopy| {
-                let (name, work) = (copy.name.clone(), visit(copy));
-                async move {
-                    task.pace(0).await;
-                    (name, work.await)
+            let visit = &visit;
+            let start = |listed: ListedCopy| async move {
+                let (name, mut results) = (listed.name.clone(), Vec::new());
+                task.pace(0).await;
+                match copies_of(tier_store, listed).await {
+                    Ok(copies) => {
+                        let visits = stream::iter(copies).map(visit).buffered(IN_FLIGHT);
+                        results = visits.boxed().collect().await;
+                    }
+                    Err(TierError::Offline(_)) => results.push(Ok(Verdict::Skipped(ARCHIVED))),
+                    Err(error) => results.push(Err(error.into())),
                 }
+                (name, results)
             };
             let mut results = stream::iter(page).map(start).buffered(IN_FLIGHT).boxed();
-            while let Some((name, result)) = results.next().await {
-                count(task, &name, result)?;
-                (last, unsaved) = (name, unsaved + 1);
-                if unsaved == CHECKPOINT_EVERY {
+            while let Some((name, mut results)) = results.next().await {
+                // A pack is counted once, when no member needs another attempt.
+                results.sort_by_key(|it| matches!(it, Ok(_) | Err(JobError::Failed(_))));
+                let copies = results.len();
+                (results.into_iter()).try_for_each(|result| count(task, &name, result))?;
+                (last, unsaved) = (name, unsaved + copies);
+                if unsaved >= CHECKPOINT_EVERY {
                     task.save(Bytes::from(last.clone())).await?;
                     unsaved = 0;
                 }
@@ -143,6 +181,69 @@ pub(super) async fn walk<F: Future<Output = Result<Verdict, JobError>> + Send>(
         task.save(last.into()).await?;
     }
     result
+}
+
+/// The reason for passing data whose owner only its bytes could tell.
+pub(super) const ARCHIVED: &str = "archived, and without a manifest";
+
+/// A copy, or the members of a pack. Those that a repack has erased are left out.
+async fn copies_of(
+    tier_store: &TierStore,
+    listed: ListedCopy,
+) -> Result<Vec<ListedCopy>, TierError> {
+    let (pack, id) = (listed.name.as_str(), listed.id);
+    if id.slot.is_none() {
+        return Ok(vec![listed]);
+    }
+    let objects: Vec<Listed> = tier_store
+        .list(&pack::folder(pack), None)
+        .try_collect()
+        .await?;
+    let find = |part: Part| {
+        let names = [part.object(pack), part.spare(pack)];
+        objects.iter().find(|object| names.contains(&object.name))
+    };
+    let (data, index) = (find(Part::Data), find(Part::Index));
+    let mut members = BTreeMap::new();
+    let new = |slot| {
+        let id = CopyName {
+            slot: Some(slot),
+            ..id
+        };
+        ListedCopy::new(&pack::member_name(pack, slot), id)
+    };
+    if data.or(index).is_some() {
+        let vanished = || TierError::Unavailable(format!("pack {pack} changed while it was read"));
+        let table = table_of(tier_store, pack).await?.ok_or_else(vanished)?;
+        for slot in table.slots.into_keys() {
+            let member = members.entry(slot).or_insert_with(|| new(slot));
+            member.has_manifest = index.is_some();
+            (member.chunks, member.chunk) = (data.is_some().into(), data.cloned());
+        }
+    }
+    let (is_whole, share) = (!members.is_empty(), members.len().max(1) as u64);
+    for member in members.values_mut() {
+        member.bytes = data.map_or(0, |data| data.len / share);
+        member.modified_ms = data.or(index).map_or(0, |object| object.modified_ms);
+    }
+    for object in &objects {
+        let file = object.name.rsplit('/').next().unwrap_or_default();
+        let Some(slot) = file.get(..3).and_then(|slot| slot.parse().ok()) else {
+            continue;
+        };
+        let is_it = |it: &Component| it.object(&pack::member_name(pack, slot)) == object.name;
+        match [Component::Manifest, Component::Tombstone]
+            .into_iter()
+            .find(is_it)
+        {
+            Some(component) if !is_whole || members.contains_key(&slot) => {
+                let member = members.entry(slot).or_insert_with(|| new(slot));
+                member.add(component, object.clone());
+            }
+            _ => {}
+        }
+    }
+    Ok(members.into_values().collect())
 }
 
 fn count(
@@ -167,7 +268,8 @@ fn count(
     Ok(())
 }
 
-/// The first `limit` copies of a folder whose names follow `after`. The listing may be unordered.
+/// The first `limit` copies and packs of a folder whose names follow `after`. The listing may be
+/// unordered.
 pub(super) async fn list_page(
     tier_store: &TierStore,
     folder: u16,
@@ -181,29 +283,23 @@ pub(super) async fn list_page(
     let mut listing = tier_store.list(&folder, start.as_deref());
     let mut page = BTreeMap::<String, ListedCopy>::new();
     while let Some(listed) = listing.try_next().await? {
-        let parsed = Component::parse(&listed.name).filter(|(name, _)| *name > after);
-        let Some((name, component)) = parsed else {
+        let object = listed.name.clone();
+        let in_pack = || Some((object.split('/').nth(2)?, None));
+        let parsed = Component::parse(&object).map(|(name, component)| (name, Some(component)));
+        let Some((name, component)) = parsed.or_else(in_pack).filter(|(name, _)| *name > after)
+        else {
             continue;
         };
-        let Some(id) = CopyName::parse(name) else {
+        let id = match component {
+            Some(_) => CopyName::parse(name),
+            None => pack::parse(name).filter(|_| object.starts_with(&(pack::folder(name) + "/"))),
+        };
+        let Some(id) = id else {
             continue;
         };
-        let copy = page.entry(name.to_owned()).or_insert_with(|| ListedCopy {
-            name: name.to_owned(),
-            id,
-            has_manifest: false,
-            has_tombstone: false,
-            chunks: 0,
-            chunk: None,
-            bytes: 0,
-            modified_ms: 0,
-        });
-        copy.bytes += listed.len;
-        copy.modified_ms = copy.modified_ms.max(listed.modified_ms);
-        match component {
-            Component::Manifest => copy.has_manifest = true,
-            Component::Tombstone => copy.has_tombstone = true,
-            Component::Chunk(_) => (copy.chunks, copy.chunk) = (copy.chunks + 1, Some(listed)),
+        let copy = (page.entry(name.to_owned())).or_insert_with(|| ListedCopy::new(name, id));
+        if let Some(component) = component {
+            copy.add(component, listed);
         }
         if page.len() > limit {
             page.pop_last();
@@ -230,10 +326,10 @@ pub(super) async fn exists(
     tier_store: &TierStore,
     name: &str,
     component: Component,
-) -> Result<bool, RemoteError> {
-    match tier_store.head(&component.object(name)).await {
-        Err(RemoteError::NotFound(_)) => Ok(false),
-        result => result.map(|_| true),
+) -> Result<bool, TierError> {
+    match format::find(tier_store, name, component).await {
+        Err(TierError::Damaged(_)) => Ok(false),
+        result => result.map(|()| true),
     }
 }
 
@@ -367,7 +463,7 @@ impl Releases {
                     Item::Released { name, confirmed }
                         if !outlives_release(store, self.tier, name, *confirmed) =>
                     {
-                        Some(CopyName::parse(name)?.random)
+                        Some(CopyName::parse(name)?.id())
                     }
                     Item::Changed { stamp } => Some(version_id(entry.bucket, &entry.key, *stamp)),
                     Item::Message { version, .. } => {
@@ -386,7 +482,7 @@ impl Releases {
     }
 
     pub(super) async fn contains(&self, copy: &ListedCopy) -> bool {
-        self.state.lock().await.1.contains(&copy.id.random)
+        self.state.lock().await.1.contains(&copy.id.id())
     }
 
     /// Whether the manifests of a version may lack a change to it.
@@ -428,10 +524,9 @@ pub(super) async fn has_lasting(
     name: &str,
     component: Component,
 ) -> Result<bool, JobError> {
-    let object = component.object(name);
-    match insist(|| async { Ok(tier_store.head(&object).await?) }).await {
+    match insist(|| format::find(tier_store, name, component)).await {
         Err(TierError::Damaged(_)) => Ok(false),
-        result => Ok(result.map(|_| true)?),
+        result => Ok(result.map(|()| true)?),
     }
 }
 
@@ -454,6 +549,7 @@ mod tests {
             incarnation: Incarnation::new(1),
             job: JobId(1),
             chunks: 2,
+            slot: None,
         };
         let names: Vec<_> = (0..8).map(|random| name(random).to_string()).collect();
         for name in &names {

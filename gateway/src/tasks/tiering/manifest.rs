@@ -12,13 +12,13 @@ use enfilade_core::api::record::{Attributes, Checksum, Content, ObjectRecord, Ve
 use enfilade_core::api::residency::{CopyState, RemoteCopy, RemoteId, Residency};
 use enfilade_core::api::root::{Bucket, EtagKind};
 use enfilade_placement::{BucketId, ClusterId, Stamp};
-use enfilade_remote::TierStore;
+use enfilade_remote::{RemoteError, TierStore};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::upload::put_verified;
 use crate::path::types::TierError;
 use crate::store::tier::format::{Component, crc64};
+use crate::store::tier::pack::{self, Part};
 
 /// The folder of the bucket descriptions.
 pub(crate) const BUCKETS: &str = "buckets/";
@@ -123,8 +123,27 @@ impl Manifest {
     /// # Errors
     /// `Damaged` if it is missing, invalid, or belongs to another copy.
     pub(crate) async fn read(tier_store: &TierStore, name: &str) -> Result<Self, TierError> {
+        Self::read_from(tier_store, name, pack::member(name)).await
+    }
+
+    /// Like [`Self::read`], for a manifest that is known to be an object of its own.
+    pub(super) async fn read_own(tier_store: &TierStore, name: &str) -> Result<Self, TierError> {
+        Self::read_from(tier_store, name, None).await
+    }
+
+    async fn read_from(
+        tier_store: &TierStore,
+        name: &str,
+        member: Option<(&str, u8)>,
+    ) -> Result<Self, TierError> {
         let object = Component::Manifest.object(name);
-        let manifest: Self = read(tier_store, &object).await?;
+        let bytes = match (tier_store.get_bytes(&object, LEN_MAX).await, member) {
+            (Err(RemoteError::NotFound(_)), Some((pack, slot))) => {
+                Part::Index.read(tier_store, pack, slot).await
+            }
+            (bytes, _) => bytes.map_err(TierError::from),
+        };
+        let manifest: Self = parse(&object, bytes)?;
         match manifest.name == name {
             true => Ok(manifest),
             false => Err(TierError::Damaged(format!(
@@ -133,14 +152,9 @@ impl Manifest {
         }
     }
 
-    /// Writes the manifest and reads it back.
+    /// Writes and verifies the manifest.
     pub(crate) async fn write(&self, tier_store: &TierStore) -> Result<(), TierError> {
-        put_verified(
-            tier_store,
-            &Component::Manifest.object(&self.name),
-            encode(self),
-        )
-        .await
+        write(tier_store, &Component::Manifest.object(&self.name), self).await
     }
 }
 
@@ -208,18 +222,39 @@ impl BucketDescription {
     /// # Errors
     /// `Damaged` if it is missing or invalid.
     pub(crate) async fn read(tier_store: &TierStore, name: &str) -> Result<Self, TierError> {
-        read(tier_store, &Self::object(name)).await
+        let object = Self::object(name);
+        let bytes = tier_store.get_bytes(&object, LEN_MAX).await;
+        parse(&object, bytes.map_err(TierError::from))
     }
 
-    /// Writes the description and reads it back.
+    /// Writes and verifies the description.
     pub(super) async fn write(&self, tier_store: &TierStore, name: &str) -> Result<(), TierError> {
-        put_verified(tier_store, &Self::object(name), encode(self)).await
+        write(tier_store, &Self::object(name), self).await
     }
 }
 
-async fn read<T: DeserializeOwned>(tier_store: &TierStore, object: &str) -> Result<T, TierError> {
-    let bytes = tier_store.get_bytes(object, LEN_MAX).await?;
-    decode(&bytes).map_err(|problem| TierError::Damaged(format!("{object} {problem}")))
+fn parse<T: DeserializeOwned>(
+    object: &str,
+    read: Result<Bytes, TierError>,
+) -> Result<T, TierError> {
+    match read {
+        Ok(bytes) => decode(&bytes).map_err(|it| TierError::Damaged(format!("{object} {it}"))),
+        // No restore of a version would bring it back.
+        Err(TierError::Offline(_)) => Err(TierError::Damaged(format!(
+            "{object} is archived; change the provider's lifecycle rule"
+        ))),
+        Err(error) => Err(error),
+    }
+}
+
+/// A failed write says nothing about the copies that exist.
+async fn write(
+    tier_store: &TierStore,
+    object: &str,
+    body: &(impl Serialize + Sync),
+) -> Result<(), TierError> {
+    let written = tier_store.write(object, encode(body)).await;
+    written.map_err(|error| TierError::Unavailable(error.to_string()))
 }
 
 pub(super) fn encode(body: &impl Serialize) -> Bytes {

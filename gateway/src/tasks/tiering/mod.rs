@@ -2,10 +2,15 @@
 //!
 //! `place` decides the steps that bring a version to a goal; `upload` and `recall` move the
 //! bytes. `manifest` describes the copies, `describe` keeps that current, and `handlers` connects
-//! all this to jobs and queues. The format of chunks, and reads, are in `store::tier`.
+//! all this to jobs and queues. `archive` restores offline copies, and `erase` and `repack` delete
+//! copies. The format of chunks and packs, and reads, are in `store::tier`.
 
+mod archive;
 pub(crate) mod audit;
+mod check;
 mod describe;
+mod erase;
+mod estimate;
 mod handlers;
 mod inventory;
 mod locks;
@@ -14,6 +19,7 @@ mod moves;
 mod place;
 mod recall;
 pub(crate) mod recover;
+mod repack;
 pub mod rules;
 mod sweep;
 #[cfg(test)]
@@ -32,10 +38,12 @@ use enfilade_remote::{RemoteError, TierStore};
 pub(crate) use self::describe::{describe_bucket, refresh_descriptions, sync_manifest};
 pub(crate) use self::handlers::handler;
 pub(crate) use self::place::{Goal, Local, Version, drop_copies, place, place_publishing};
-pub(crate) use self::upload::is_uploading;
+pub(crate) use self::upload::is_abandoned;
 use crate::jobs::JobError;
+use crate::path::types::TierError;
 use crate::store::Store;
 use crate::store::tier::format;
+use crate::store::tier::pack::{self, Part};
 pub use crate::store::tier::transfers::UPLOAD_MEMORY;
 
 /// Reads a version again, and whether it is the newest of its key. `None` if it was deleted.
@@ -81,9 +89,12 @@ fn copy_in(record: &ObjectRecord, tier: RemoteId, state: CopyState) -> Option<&R
     copies.find(|copy| copy.remote == tier && copy.state == state)
 }
 
-/// The path of a copy's manifest below the root of its tier.
+/// The path of a copy's manifest below the root of its tier, or of the index of its pack.
 pub fn manifest_path(copy: &str) -> String {
-    format::Component::Manifest.object(copy)
+    match pack::member(copy) {
+        Some((pack, _)) => Part::Index.object(pack),
+        None => format::Component::Manifest.object(copy),
+    }
 }
 
 /// Checks that a tier has the first chunk of a copy. An empty version has no data to lose.
@@ -91,12 +102,14 @@ pub fn manifest_path(copy: &str) -> String {
 /// # Errors
 /// `NotFound` if the chunk is gone; others if the tier fails.
 pub async fn find_copy(tier_store: &TierStore, copy: &str) -> Result<(), RemoteError> {
-    if format::CopyName::parse(copy).is_some_and(|name| name.chunks > 0) {
-        tier_store
-            .head(&format::Component::Chunk(0).object(copy))
-            .await?;
+    if format::CopyName::parse(copy).is_none_or(|name| name.chunks == 0) {
+        return Ok(());
     }
-    Ok(())
+    let found = format::find(tier_store, copy, format::Component::Chunk(0)).await;
+    found.map_err(|error| match error {
+        TierError::Damaged(cause) => RemoteError::NotFound(cause),
+        error => RemoteError::Unavailable(error.to_string()),
+    })
 }
 
 fn contended(key: &str) -> JobError {

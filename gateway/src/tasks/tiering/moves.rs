@@ -8,6 +8,7 @@ use enfilade_core::api::work::ScannedVersion;
 use enfilade_placement::BucketId;
 use futures::TryStreamExt as _;
 
+use super::estimate::estimate;
 use super::place::{PlaceOutcome, REQUIRED_LOCALLY, migrates};
 use super::{Goal, Local, Version, copy_in, fetch, find_bucket, rules};
 use crate::jobs::{DynHandler, Handler, JobError, JobSpec, MoveAction, Selection, TaskContext};
@@ -112,6 +113,9 @@ impl Move {
             }
             _ => PlaceOutcome::Changed,
         };
+        if self.dry_run && outcome == PlaceOutcome::Changed {
+            estimate(task, (&bucket, &key), &record, goal)?;
+        }
         if version.leaves_tier && !self.dry_run {
             if record.is_local() {
                 check_local(&version).await?;

@@ -12,18 +12,20 @@ use enfilade_core::api::record::{ObjectRecord, VersionKind};
 use enfilade_core::api::residency::{CopyState, RemoteCopy, RemoteId, Restore};
 use enfilade_core::api::root::Bucket;
 use enfilade_placement::{RequestId, Stamp};
-use enfilade_remote::{RemoteError, TierStore};
-use futures::TryStreamExt;
+use enfilade_remote::{Seal, TierStore};
 
+use super::archive::{needs_restore, restore_any};
+use super::check::Check;
+use super::inventory::insist;
 use super::recall::recall;
 use super::rules::{self, Requirement};
 use super::upload::upload;
 use super::{contended, copy_in, fetch, reload, sync_manifest};
 use crate::jobs::{JobError, TaskContext};
-use crate::path::types::{ReadError, TierError};
+use crate::path::types::TierError;
 use crate::store::rules::day;
-use crate::store::tier::format::{self, Component};
-use crate::store::tier::read::read_copy;
+use crate::store::tier::name_of;
+use crate::store::tier::read::report;
 use crate::store::{AMENDMENTS_MAX, Change, Store};
 use crate::tasks::reencode::check_redundancy;
 
@@ -144,7 +146,8 @@ fn next_step(record: &ObjectRecord, goal: &Goal, required: &Requirement) -> Step
 /// at its goal.
 ///
 /// # Errors
-/// `Retry` when a tier or the cluster is unavailable; `Failed` when no intact copy can be read.
+/// `Retry` when a tier or the cluster is unavailable; `Failed` when no intact copy can be read;
+/// `Waiting` while a provider restores one.
 pub(crate) async fn place(
     task: &TaskContext,
     bucket: &Bucket,
@@ -186,7 +189,7 @@ pub(crate) async fn drop_copies(
 /// The results of one placement on each tier so far.
 #[derive(Default)]
 struct Visits {
-    /// The tiers whose copies it has read in full.
+    /// The tiers whose copies it has written or checked.
     checked: Vec<RemoteId>,
     /// The tiers to which it could not write, and the first cause.
     failed: Vec<RemoteId>,
@@ -233,6 +236,13 @@ impl<'a> Version<'a> {
         match Box::pin(self.place(goal, known.residency().restore)).await {
             Err(JobError::Failed(_)) if self.reload().await?.is_none() => {
                 Ok(PlaceOutcome::Unchanged)
+            }
+            Err(error @ JobError::Waiting(_)) => {
+                let (store, found) = (self.task.store(), self.reload().await?);
+                if let Some((record, _)) = found.filter(|(it, _)| !needs_restore(store, it)) {
+                    Box::pin(restore_any(store, &record)).await?;
+                }
+                Err(error)
             }
             result => result,
         }
@@ -321,7 +331,11 @@ impl<'a> Version<'a> {
             visits.barred = Some(reason);
             return Ok(false);
         }
-        match upload(self, found, tier).await {
+        let uploaded = match self.skips(tier) {
+            Some(error) => Err(error),
+            None => upload(self, found, tier).await,
+        };
+        match uploaded {
             Ok(written) => {
                 visits.checked.extend(written.then_some(tier));
                 Ok(written)
@@ -333,6 +347,18 @@ impl<'a> Version<'a> {
             }
             Err(error) => Err(error),
         }
+    }
+
+    /// The error with which a shared queue passes over a tier that is failing, so that its timeouts
+    /// delay no other tier. The gateway's checks notice when the tier is back.
+    pub(super) fn skips(&self, tier: RemoteId) -> Option<JobError> {
+        let store = self.task.store();
+        let fault = store
+            .remotes
+            .fault(tier)
+            .filter(|_| self.task.shares_queue())?;
+        let tier = name_of(store, tier);
+        Some(JobError::Retry(format!("tier {tier} is failing: {fault}")))
     }
 
     /// Asks the safeguards about the very `record` that the next step amends, so that a later lock
@@ -362,36 +388,28 @@ impl<'a> Version<'a> {
         Ok(rules::objection(store, tier, record, now_ms))
     }
 
-    /// Reads an existing copy in full before the version comes to depend on it, and brings its
-    /// manifest up to date. A damaged copy is marked, so that the next step replaces it.
+    /// Checks an existing copy before the version comes to depend on it, and brings its manifest up
+    /// to date. A damaged copy is marked, so that the next step replaces it.
     async fn check_copy(&self, record: &ObjectRecord, tier: RemoteId) -> Result<bool, JobError> {
         let Some(copy) = copy_in(record, tier, CopyState::Verified) else {
             return Ok(false);
         };
-        let (store, len) = (self.task.store(), record.stored_len());
-        let tier_store = store.remotes.owned_tier(tier).await?;
-        let read = async {
-            for index in 0..format::chunk_count(len) {
-                let range = format::chunk_range(len, index);
-                self.task.pace(range.end - range.start).await;
-                let mut blocks = read_copy(store, &self.at, record, copy, range).await?;
-                while blocks.try_next().await?.is_some() {}
-            }
-            // After a metadata restore, a record may name a copy that was released since.
-            match tier_store
-                .head(&Component::Tombstone.object(&copy.name))
-                .await
-            {
-                Err(RemoteError::NotFound(_)) => Ok(()),
-                Err(error) => Err(ReadError::Tier(error.into())),
-                Ok(_) => Err(TierError::Damaged("the copy has a tombstone".to_owned()).into()),
-            }
+        let store = self.task.store();
+        let tier_store = &store.remotes.owned_tier(tier).await?;
+        let check = Check {
+            task: self.task,
+            tier_store,
+            name: &copy.name,
+            key: &self.at.key,
+            len: record.stored_len(),
+            downloads: &|seal| seal != Seal::Intact || !tier_store.trusts_checksums(),
         };
-        match read.await {
-            Ok(()) => sync_manifest(store, tier, &self.at, self.stamp)
+        let checked = insist(|| check.run()).await;
+        match checked.map_err(|error| report(store, tier, &self.at, error)) {
+            Ok(_) => sync_manifest(store, tier, &self.at, self.stamp)
                 .await
                 .map(|_| true),
-            Err(ReadError::Tier(TierError::Damaged(_))) => {
+            Err(TierError::Damaged(_)) => {
                 let (name, damaged) = (copy.name.clone(), true);
                 self.amend(record, Amendment::MarkCopy { name, damaged })
                     .await?;

@@ -2,18 +2,21 @@
 
 use enfilade_core::api::command::KeyOp;
 use enfilade_core::api::extension::{Amendment, Extension, NewContent};
-use enfilade_core::api::query::FetchedObject;
+use enfilade_core::api::query::{FetchedObject, PartsQuery};
 use enfilade_core::api::record::{Attributes, ObjectRecord, PartRecord};
 use enfilade_core::api::residency::CopyState;
 use enfilade_placement::{RequestId, UploadId, VolumeKind};
 
+use super::archive::await_online;
 use super::place::{Version, refused};
 use crate::jobs::JobError;
 use crate::jobs::relocation::{Redundancy, Relocation, relocation_failed};
 use crate::path::settings::PathSettings;
 use crate::path::types::ReadStream;
 use crate::store::targets::Route;
-use crate::store::tier::read::read_stored;
+use crate::store::tier::backoff::PATIENCE;
+use crate::store::tier::format::crc64;
+use crate::store::tier::read::read_patiently;
 use crate::store::{StoreError, class};
 
 /// The longest blob: the largest PUT, with room for its frames.
@@ -41,25 +44,83 @@ pub(super) async fn recall(
         version.amend(&found.record, change).await?;
         return Ok(false);
     }
+    let copies = found.record.residency().copies.iter();
+    let skipped = copies.filter(|copy| copy.state != CopyState::Pending);
+    let skipped: Option<Vec<_>> = skipped.map(|copy| version.skips(copy.remote)).collect();
+    if let Some(error) = skipped.and_then(|mut errors| errors.pop()) {
+        return Err(error);
+    }
+    await_online(store, &found.record).await?;
     let (lens, len) = (blob_lens(&found.record), found.record.stored_len());
     let redundancy = redundancy(version, &found.record, storage.kind)?;
-    let relocation = Relocation::begin(version.task, &version.at, redundancy, len).await;
+    let upload = upload_id(version, &found.record, redundancy);
+    let staged = staged_parts(version, upload, &lens).await?;
+    let start: u64 = lens[..staged].iter().sum();
+    let relocation = Relocation::begin(version.task, &version.at, redundancy, len - start).await;
     let mut relocation = relocation.map_err(failed)?;
-    let mut source = read_stored(store, &version.at, found, 0..len).await?;
+    let mut source = read_patiently(store, &version.at, found, start..len, Some(PATIENCE)).await?;
     if lens.len() <= 1 {
         let (blob, inline) = (relocation.write(&mut source, len, None).await).map_err(failed)?;
         return attach(version, NewContent::Blob { blob, inline }, until_ms).await;
     }
-    let upload = UploadId::new(store.env.random.next_u128());
-    let result = match stage(version, relocation, source, upload, &lens).await {
+    let result = match stage(version, relocation, source, upload, (&lens, staged)).await {
         Ok(()) => attach(version, NewContent::Staged(upload), until_ms).await,
         Err(error) => Err(error),
     };
-    if !matches!(result, Ok(true) | Err(JobError::Interrupted)) {
+    // After any other error, the next attempt continues with the parts.
+    if matches!(result, Ok(false) | Err(JobError::Failed(_))) {
         // Refused if the attachment took effect after all.
         let _outcome = version.write(None, KeyOp::AbortUpload { upload }).await?;
     }
     result
+}
+
+/// The id of the staging upload. It is the same in each attempt of a job, unless the data has only
+/// a checksum of its whole, which a resumed read could not compare.
+fn upload_id(version: &Version<'_>, record: &ObjectRecord, redundancy: Redundancy) -> UploadId {
+    let is_adopted = record.residency().in_state(CopyState::Source).count() > 0;
+    if is_adopted && !record.etag.contains('-') {
+        return UploadId::new(version.task.store().env.random.next_u128());
+    }
+    let (class, is_full) = (
+        record.extensions().class_name(),
+        matches!(redundancy, Redundancy::Full(_)),
+    );
+    let purpose = crc64(&[
+        &version.task.id().0.to_be_bytes(),
+        class.as_bytes(),
+        &[is_full.into()],
+    ]);
+    UploadId::new(u128::from(purpose) << 64 | u128::from(record.stamp.get()))
+}
+
+/// The number of leading blobs that earlier attempts have staged.
+async fn staged_parts(
+    version: &Version<'_>,
+    upload: UploadId,
+    lens: &[u64],
+) -> Result<usize, JobError> {
+    let (metadata, mut count) = (&version.task.store().metadata, 0u16);
+    // The last blob is always written again, so that the read reaches its end.
+    let wanted = |count: u16| {
+        lens.get(usize::from(count)..lens.len().checked_sub(1)?)?
+            .first()
+    };
+    while wanted(count).is_some() {
+        let query = PartsQuery {
+            upload,
+            after: count,
+            limit: PARTS_MAX as u32,
+        };
+        let (page, before) = (metadata.parts(&version.at, query).await?, count);
+        for part in page.iter().flat_map(|page| &page.parts) {
+            count += u16::from(part.number == count + 1 && wanted(count) == Some(&part.blob.len));
+        }
+        if count == before {
+            break;
+        }
+    }
+    Ok(count.into())
 }
 
 /// A recall after which a remote copy is released needs full redundancy, unless the data is stored
@@ -109,7 +170,7 @@ async fn stage(
     mut relocation: Relocation<'_>,
     mut source: ReadStream,
     upload: UploadId,
-    lens: &[u64],
+    (lens, staged): (&[u64], usize),
 ) -> Result<(), JobError> {
     let create = KeyOp::CreateUpload {
         upload,
@@ -119,7 +180,7 @@ async fn stage(
     };
     let create = create.with([Extension::Staging].into_iter().collect());
     version.write(None, create).await?.map_err(refused)?;
-    for (number, len) in (1..=u16::MAX).zip(lens) {
+    for (number, len) in (1..=u16::MAX).zip(lens).skip(staged) {
         let written = relocation.write(&mut source, *len, Some((upload, number)));
         let (blob, inline) = written.await.map_err(failed)?;
         let part = PartRecord {

@@ -15,6 +15,7 @@ use enfilade_core::api::command::{ImportAs, KeyOp, Refusal, Versioning};
 use enfilade_core::api::document::{DocumentEdit, DocumentKey, OBJECT_LOCK};
 use enfilade_core::api::extension::KeySource;
 use enfilade_core::api::key::{KEY_LEN_MAX, ObjectKey};
+use enfilade_core::api::level::Level;
 use enfilade_core::api::residency::{CopyState, RemoteId};
 use enfilade_core::api::root::{Bucket, RootCommand, RootRefusal};
 use enfilade_core::api::work::ScanCursor;
@@ -27,7 +28,7 @@ use super::manifest::{BucketDescription, Manifest};
 use super::sync_manifest;
 use crate::jobs::{self, DynHandler, Handler, JobError, JobSpec, READ_ONLY, TaskContext};
 use crate::store::tier::format::crc64;
-use crate::store::tier::is_ours;
+use crate::store::tier::{is_ours, pack};
 use crate::store::{Change, Store};
 
 /// The locks that serialize the work on each key: four for every visit in flight.
@@ -131,7 +132,12 @@ impl Recovery<'_> {
             let reason = "no manifest; the upload may not have finished";
             return Ok(Verdict::Skipped(reason));
         }
-        let manifest = follow::read_manifest(self.task, self.tier_store, &copy.name).await?;
+        let (name, is_listed) = (&copy.name, copy.has_own_manifest);
+        if pack::member(name).is_some() && Level::new(store.view.root().level) < Level::THIRD {
+            let text = "it is in a pack, which needs level 3; run `enfilade upgrade finish`";
+            return Err(JobError::Failed(text.to_owned()));
+        }
+        let manifest = follow::read_manifest(self.task, self.tier_store, name, is_listed).await?;
         if !(1..=KEY_LEN_MAX).contains(&manifest.key.len()) {
             return Err(JobError::Failed(
                 "its manifest has an invalid key".to_owned(),

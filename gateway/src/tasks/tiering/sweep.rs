@@ -9,9 +9,9 @@ use enfilade_core::api::residency::RemoteId;
 use enfilade_placement::Stamp;
 use enfilade_remote::TierStore;
 
+use super::erase::erase;
 use super::inventory::{self, Descriptions, ListedCopy, Releases, Verdict, insist};
 use super::manifest::{BucketDescription, Manifest};
-use super::upload::put_verified;
 use crate::jobs::{Handler, JobError, TaskContext};
 use crate::path::types::TierError;
 use crate::store::tier::format::{self, Component};
@@ -77,6 +77,7 @@ impl Pass<'_> {
             Err(TierError::Damaged(_)) if self.has_vanished(&copy).await? => {
                 return Ok(Verdict::Passed);
             }
+            Err(TierError::Offline(_)) => return Ok(Verdict::Skipped(inventory::ARCHIVED)),
             Err(error) => return Err(error.into()),
         };
         if let Some(subject) = &subject
@@ -111,7 +112,7 @@ impl Pass<'_> {
         let Some(chunk) = &copy.chunk else {
             return Ok(None);
         };
-        let trailer = insist(|| format::read_trailer(self.tier_store, chunk)).await?;
+        let trailer = insist(|| format::read_trailer(self.tier_store, &copy.name, chunk)).await?;
         Ok(Some(Subject {
             description: BucketDescription::name_of(copy.id.cluster, trailer.bucket),
             key: trailer.key,
@@ -124,7 +125,9 @@ impl Pass<'_> {
             .chunk
             .as_ref()
             .and_then(|it| Component::parse(&it.name));
-        let witness = chunk.map_or(Component::Manifest, |(_, component)| component);
+        let shared = copy.chunk.as_ref().map(|_| Component::Chunk(0));
+        let witness = chunk.map(|(_, component)| component).or(shared);
+        let witness = witness.unwrap_or(Component::Manifest);
         Ok(!inventory::exists(self.tier_store, &copy.name, witness).await?)
     }
 
@@ -177,7 +180,7 @@ impl Pass<'_> {
         }
         let tier_store = store.remotes.owned_tier(self.job.tier).await?;
         let tombstone = Component::Tombstone.object(&copy.name);
-        put_verified(&tier_store, &tombstone, Bytes::new()).await?;
+        tier_store.write(&tombstone, Bytes::new()).await?;
         Ok(Verdict::Counted(copy.bytes))
     }
 
@@ -215,8 +218,12 @@ impl Pass<'_> {
             ));
         }
         if self.job.repair {
-            let tier_store = self.task.store().remotes.owned_tier(self.job.tier).await?;
-            format::delete_copy(&tier_store, &copy.name).await?;
+            erase(self.task, self.job.tier, &copy.name).await?;
+        }
+        if copy.id.slot.is_some() && copy.has_tombstone && copy.has_manifest {
+            return Ok(Verdict::Skipped(
+                "deleted, and erased when its pack is rewritten",
+            ));
         }
         Ok(Verdict::Counted(copy.bytes))
     }

@@ -95,6 +95,7 @@ fn names_are_pinned_and_foreign_objects_are_not_ours() {
         incarnation: Incarnation::new(3),
         job: JobId(42),
         chunks: 1,
+        slot: None,
     };
     assert_eq!(
         (name.to_string().as_str(), CopyName::parse(NAME)),
@@ -180,7 +181,7 @@ async fn ranges_across_blocks_and_chunks_read_back() {
         assert!(read == expected, "{range:?}");
     }
     let chunk = tier.store.head(&Component::Chunk(1).object(NAME)).await;
-    let found = format::read_trailer(&tier.store, &chunk.unwrap()).await;
+    let found = format::read_trailer(&tier.store, NAME, &chunk.unwrap()).await;
     assert_eq!(found, Ok(trailer()));
 }
 

@@ -1,29 +1,26 @@
 //! Writes a copy of a version to a tier: intent, chunks, manifest, confirmation.
 
 mod chunks;
+mod member;
 
 use std::time::Duration;
 
-use bytes::Bytes;
 use enfilade_core::api::extension::Amendment;
 use enfilade_core::api::query::FetchedObject;
 use enfilade_core::api::record::ObjectRecord;
 use enfilade_core::api::residency::{CopyState, RemoteCopy, RemoteId};
 use enfilade_remote::{RemoteError, TierStore};
-use futures::TryStreamExt;
 
+use super::archive::await_online;
+use super::erase::erase;
 use super::manifest::Manifest;
 use super::place::Version;
 use super::{contended, copy_in, describe_bucket};
-use crate::jobs::{Backoff, JobError, TaskContext};
-use crate::path::types::TierError;
+use crate::jobs::{self, JobError, TaskContext};
 use crate::store::AMENDMENTS_MAX;
 use crate::store::tier::format::{self, CopyName};
-use crate::store::tier::name_of;
-use crate::store::tier::read::read_stored;
-
-/// Writes of one object before the tier is considered faulty.
-const ATTEMPTS: u32 = 4;
+use crate::store::tier::read::read_patiently;
+use crate::store::tier::{backoff, is_ours, is_packed, name_of};
 
 /// How often a job looks at the upload of another job that it waits for.
 const POLL: Duration = Duration::from_millis(250);
@@ -40,59 +37,9 @@ pub(super) const fn time_limit_ms(len: u64) -> u64 {
     UPLOAD_TIME_MS + len / BYTES_PER_MS_MIN
 }
 
-/// Writes an object and compares it with what the tier returns.
-pub(super) async fn put_verified(
-    tier_store: &TierStore,
-    object: &str,
-    bytes: Bytes,
-) -> Result<(), TierError> {
-    for _ in 0..ATTEMPTS {
-        tier_store
-            .put(object, vec![bytes.clone()])
-            .await
-            .map_err(unavailable)?;
-        if reads_back(tier_store, object, &bytes)
-            .await
-            .map_err(unavailable)?
-        {
-            return Ok(());
-        }
-    }
-    Err(TierError::Unavailable(format!(
-        "{object} was written {ATTEMPTS} times and never read back intact; check the tier's storage"
-    )))
-}
-
-/// A failed write says nothing about the copies that exist.
-fn unavailable(error: RemoteError) -> TierError {
-    TierError::Unavailable(error.to_string())
-}
-
-async fn reads_back(
-    tier_store: &TierStore,
-    object: &str,
-    mut bytes: &[u8],
-) -> Result<bool, RemoteError> {
-    let mut response = match tier_store.get(object, None).await {
-        Err(RemoteError::NotFound(_)) => return Ok(false),
-        response => response?,
-    };
-    loop {
-        match response.try_next().await {
-            Ok(Some(piece)) if bytes.starts_with(&piece) => bytes = &bytes[piece.len()..],
-            Ok(None) => return Ok(bytes.is_empty()),
-            Ok(Some(_)) | Err(_) => return Ok(false),
-        }
-    }
-}
-
 /// Whether another job may still be writing a pending copy. A job writes one copy of a version at
 /// a time, so a pending copy of its own is left from an interrupted run.
-pub(crate) async fn is_uploading(
-    task: &TaskContext,
-    record: &ObjectRecord,
-    copy: &RemoteCopy,
-) -> bool {
+async fn is_uploading(task: &TaskContext, record: &ObjectRecord, copy: &RemoteCopy) -> bool {
     let job = CopyName::parse(&copy.name).map(|name| name.job);
     let Some(job) = job.filter(|job| *job != task.id()) else {
         return false;
@@ -102,9 +49,36 @@ pub(crate) async fn is_uploading(
     }
     let work = task.store().metadata.work();
     match work.partition_status(task.partition()).await {
-        Ok(status) => status.task(job).is_some_and(|it| it.is_leased(status.now)),
+        Ok(status) => {
+            let mut tasks = status.tasks.iter();
+            tasks.any(|it| jobs::job_of(it.job) == job && it.is_leased(status.now))
+        }
         Err(_) => true,
     }
+}
+
+/// Whether no job will finish a pending copy.
+pub(crate) async fn is_abandoned(
+    task: &TaskContext,
+    record: &ObjectRecord,
+    copy: &RemoteCopy,
+) -> bool {
+    let age = Duration::from_millis(task.now_ms().saturating_sub(copy.since_ms));
+    let documents = task.store().view.documents();
+    // A standing job never ends, but may have lost its reason for the copy.
+    let may_resume = |name: CopyName| match name.job.0 >> 56 {
+        0 => jobs::unfinished(&documents)
+            .iter()
+            .any(|(id, _)| *id == name.job),
+        _ => age < jobs::day(&documents),
+    };
+    !resumable(task, copy).is_some_and(may_resume) && !is_uploading(task, record, copy).await
+}
+
+/// The name of a pending copy whose chunks are worth keeping.
+fn resumable(task: &TaskContext, copy: &RemoteCopy) -> Option<CopyName> {
+    let name = CopyName::parse(&copy.name)?;
+    (name.chunks > 1 && is_ours(task.store(), copy.remote, &copy.name)).then_some(name)
 }
 
 /// Gives a version a verified copy on `tier`. Returns `false` if the version changed or another
@@ -121,46 +95,57 @@ pub(super) async fn upload(
     let tier_store = store.remotes.owned_tier(tier).await?;
     let description = describe_bucket(store, (tier, &tier_store), version.bucket).await;
     let description = description.map_err(|error| write_failed(version, tier, &error))??;
+    await_online(store, &found.record).await?;
     let (record, root) = (found.record.clone(), store.view.root());
-    let len = record.stored_len();
-    let source = read_stored(store, &version.at, found, 0..len).await;
-    let source = source?;
-    let (random, remote) = (store.env.random.next_u128(), store.remotes.get(tier));
-    let name = CopyName {
-        random: remote.map_or(random, |remote| remote.with_term(random)),
+    let (len, remote) = (record.stored_len(), store.remotes.get(tier));
+    let fields = CopyName {
+        random: 0,
         cluster: root.cluster,
         incarnation: root.incarnation,
         job: task.id(),
         chunks: format::chunk_count(len),
+        slot: None,
     };
-    let upload = Upload {
+    let named = |random, slot| {
+        let random = remote.as_ref().map_or(random, |it| it.with_term(random));
+        CopyName {
+            random,
+            slot,
+            ..fields
+        }
+        .to_string()
+    };
+    let mut upload = Upload {
         version,
         tier,
         tier_store,
-        name: name.to_string(),
+        name: String::new(),
         len,
+        description,
     };
-    let intent = Amendment::BeginCopy {
-        remote: tier,
-        name: upload.name.clone(),
-    };
-    if !version.amend(&record, intent).await? {
-        return Ok(false);
-    }
-    let result = match upload.write_chunks(source).await {
-        Ok(true) => upload.confirm(description).await,
-        other => other,
-    };
-    match &result {
-        Ok(true) | Err(JobError::Interrupted) => {}
-        Ok(false) => upload.discard().await?,
-        Err(_) => {
-            if let Err(error) = upload.abandon().await {
-                tracing::debug!(%error, "failed to clean up after a failed upload to a tier");
-            }
+    let written = if remote
+        .as_ref()
+        .is_some_and(|it| is_packed(store, it, &record))
+    {
+        upload.write_member(found, &named).await
+    } else {
+        let source =
+            read_patiently(store, &version.at, found, 0..len, Some(backoff::PATIENCE)).await?;
+        let earlier = copy_in(&record, tier, CopyState::Pending).and_then(|it| resumable(task, it));
+        let earlier = earlier.filter(|name| (name.job, name.chunks) == (task.id(), fields.chunks));
+        let name = match earlier {
+            Some(name) => name.to_string(),
+            None => named(store.env.random.next_u128(), None),
+        };
+        if earlier.is_some() {
+            upload.name = name;
+        } else if !upload.begin(&record, name).await? {
+            return Ok(false);
         }
-    }
-    result
+        let written = upload.write_chunks(source, earlier.is_some()).await;
+        written.map(|is_wanted| is_wanted.then_some(None))
+    };
+    upload.conclude(written).await
 }
 
 /// Waits while another job writes a copy to `tier`, because a new intent would condemn it. Returns
@@ -184,33 +169,78 @@ async fn wait_for_other_job(
     Ok(waited)
 }
 
-fn write_failed(version: &Version<'_>, tier: RemoteId, error: &TierError) -> JobError {
+fn write_failed(version: &Version<'_>, tier: RemoteId, error: &impl ToString) -> JobError {
     let (store, cause) = (version.task.store(), error.to_string());
     store.remotes.report(tier, Err(&cause));
     let tier = name_of(store, tier);
     JobError::Retry(format!("failed to write to tier {tier}: {cause}"))
 }
 
-/// A copy whose intent is committed.
+/// A copy that is being written.
 struct Upload<'a> {
     version: &'a Version<'a>,
     tier: RemoteId,
     tier_store: TierStore,
+    /// Empty until the intent is committed.
     name: String,
     /// The number of stored bytes.
     len: u64,
+    /// The name of the bucket's description.
+    description: String,
 }
 
+/// The result of writing the data: `None` if the copy is no longer wanted, and otherwise the
+/// manifest that was written with it.
+type Written = Result<Option<Option<Manifest>>, JobError>;
+
 impl Upload<'_> {
+    /// Commits the intent. `false` if the version has changed.
+    async fn begin(&mut self, record: &ObjectRecord, name: String) -> Result<bool, JobError> {
+        let intent = Amendment::BeginCopy {
+            remote: self.tier,
+            name: name.clone(),
+        };
+        let has_begun = self.version.amend(record, intent).await?;
+        if has_begun {
+            self.name = name;
+        }
+        Ok(has_begun)
+    }
+
+    /// Confirms the copy, keeps it for the next attempt, or cleans up.
+    async fn conclude(&self, written: Written) -> Result<bool, JobError> {
+        let result = match written {
+            Ok(Some(manifest)) => self.confirm(manifest).await,
+            other => other.map(|_| false),
+        };
+        match &result {
+            _ if self.name.is_empty() => {}
+            Ok(true) | Err(JobError::Interrupted) => {}
+            Ok(false) => self.discard().await?,
+            Err(error) => {
+                let resumes =
+                    format::chunk_count(self.len) > 1 && !matches!(error, JobError::Failed(_));
+                if let Err(error) = self.abandon(resumes).await {
+                    tracing::debug!(%error, "failed to clean up after a failed upload to a tier");
+                }
+            }
+        }
+        result
+    }
+
+    fn manifest(&self, record: &ObjectRecord, current: bool) -> Manifest {
+        let (description, key) = (self.description.clone(), &self.version.at.key);
+        Manifest::of(description, key, record, current, &self.name)
+    }
+
     /// Writes the manifest, and confirms the copy for the very record that the manifest describes.
     /// `false` if the intent was condemned.
-    async fn confirm(&self, description: String) -> Result<bool, JobError> {
-        let (key, mut written) = (&self.version.at.key, None);
+    async fn confirm(&self, mut written: Option<Manifest>) -> Result<bool, JobError> {
         for _ in 0..AMENDMENTS_MAX {
             let Some((record, current)) = self.pending().await? else {
                 return Ok(false);
             };
-            let manifest = Manifest::of(description.clone(), key, &record, current, &self.name);
+            let manifest = self.manifest(&record, current);
             self.describe(Some(&manifest).filter(|new| written.as_ref() != Some(*new)))
                 .await?;
             written = Some(manifest);
@@ -220,12 +250,13 @@ impl Upload<'_> {
                 return Ok(true);
             }
         }
-        Err(contended(key))
+        Err(contended(&self.version.at.key))
     }
 
     /// Checks that the cluster still owns the tier, and writes the manifest if there is a new one.
     async fn describe(&self, manifest: Option<&Manifest>) -> Result<(), JobError> {
-        let (remotes, mut backoff) = (&self.version.task.store().remotes, Backoff::default());
+        let task = self.version.task;
+        let (remotes, mut backoff) = (&task.store().remotes, task.backoff());
         loop {
             let error = match (remotes.owned_tier(self.tier).await, manifest) {
                 (Err(error @ RemoteError::Unavailable(_)), _) => error.into(),
@@ -236,15 +267,11 @@ impl Upload<'_> {
                     Err(error) => write_failed(self.version, self.tier, &error),
                 },
             };
-            self.wait_out(&mut backoff, error).await?;
-        }
-    }
-
-    /// Pauses after a failure of the tier. A copy of one chunk has little to lose, so it fails.
-    async fn wait_out(&self, backoff: &mut Backoff, error: JobError) -> Result<(), JobError> {
-        match format::chunk_count(self.len) > 1 {
-            true => backoff.wait(self.version.task, error).await,
-            false => Err(error),
+            // A copy of one chunk has little to lose.
+            match format::chunk_count(self.len) > 1 {
+                true => task.wait_out(&mut backoff, error).await?,
+                false => return Err(error),
+            }
         }
     }
 
@@ -256,18 +283,20 @@ impl Upload<'_> {
             .iter()
             .flat_map(|(record, _)| &record.residency().copies);
         if copies.into_iter().all(|copy| copy.name != self.name) {
-            // A new owner may have recovered the copy.
-            self.check_owner().await?;
-            format::delete_copy(&self.tier_store, &self.name).await?;
+            erase(self.version.task, self.tier, &self.name).await?;
         }
         Ok(())
     }
 
-    /// Condemns the intent, unless a confirmation with an unknown outcome took effect.
-    async fn abandon(&self) -> Result<(), JobError> {
+    /// Condemns the intent, unless the upload `resumes`, or a confirmation with an unknown outcome
+    /// took effect.
+    async fn abandon(&self, resumes: bool) -> Result<(), JobError> {
         let descriptions = &self.version.task.store().transfers.descriptions;
         let bucket = self.version.at.bucket;
         descriptions.upload_failed(self.tier, bucket).await;
+        if resumes {
+            return Ok(());
+        }
         let ours = |_: &ObjectRecord, copy: &RemoteCopy| {
             copy.name == self.name && copy.state == CopyState::Pending
         };

@@ -1,11 +1,15 @@
 //! Moving versions to tiers and back, and reading them wherever they are.
 
+mod archives;
 mod audit;
+mod cloud;
 mod faults;
 pub(crate) mod fixture;
 mod outages;
+mod packs;
 mod recover;
 mod safeguards;
+mod transfers;
 
 use bytes::Bytes;
 use enfilade_core::testing::until;

@@ -3,7 +3,7 @@
 use enfilade_core::api::document::Documents;
 use enfilade_core::api::work::JobId;
 use enfilade_core::env::Env;
-use enfilade_gateway::jobs::{self, Control, JobError, JobSpec};
+use enfilade_gateway::jobs::{self, AsideEntry, Control, JobError, JobSpec};
 use tokio::time::timeout;
 
 use crate::api::error::{AdminError, Reply};
@@ -18,6 +18,9 @@ pub(in crate::api) fn routes() -> Vec<Route> {
     vec![
         get("/jobs", Read, list).about("Lists the jobs (`job list`)."),
         get("/jobs/{id}", Read, show).about("Returns a job (`job show`)."),
+        get("/jobs/{id}/entries", Read, entries)
+            .about("Lists the first 1,000 entries that a job has set aside (`job entries`)."),
+        post("/jobs/{id}/retry", Write, retry).about("Tries those entries at once (`job retry`)."),
         post("/jobs/{id}/pause", Write, control(Control::Pause))
             .about("Pauses a job (`job pause`)."),
         post("/jobs/{id}/resume", Write, control(Control::Resume))
@@ -31,7 +34,7 @@ impl From<JobError> for AdminError {
     fn from(error: JobError) -> Self {
         match error {
             JobError::Failed(_) => Self::conflict(error),
-            JobError::Retry(_) => Self::unavailable(error),
+            JobError::Retry(_) | JobError::Waiting(_) => Self::unavailable(error),
             JobError::Interrupted => {
                 Self::unavailable("jobs are suspended while the cluster recovers from a restore")
             }
@@ -75,6 +78,24 @@ async fn list(cluster: Cluster) -> Reply<Vec<Job>> {
 
 async fn show(Param(name): Param<String>, cluster: Cluster) -> Reply<Job> {
     let id = find(&*cluster.documents().await?, &name)?;
+    Ok(Json(describe(&cluster, id).await?))
+}
+
+async fn entries(Param(name): Param<String>, cluster: Cluster) -> Reply<Vec<AsideEntry>> {
+    let (documents, root) = (cluster.documents().await?, cluster.view().await?);
+    let entries = jobs::set_aside(
+        &*cluster.metadata,
+        &root,
+        &documents,
+        find(&documents, &name)?,
+    );
+    Ok(Json(timeout(FACTS_TIMEOUT, entries).await??))
+}
+
+async fn retry(Param(name): Param<String>, cluster: Cluster) -> Reply<Job> {
+    let documents = cluster.documents().await?;
+    let id = find(&documents, &name)?;
+    jobs::retry_entries(&*cluster.metadata, &Env::real(), &documents, id).await?;
     Ok(Json(describe(&cluster, id).await?))
 }
 

@@ -80,6 +80,7 @@ bodies! {
 
 bodies! {
     Account => foreign::Account, Allowance => foreign::Allowance, jobs::Job => foreign::Job,
+    jobs::AsideEntry => foreign::AsideEntry,
     SearchRequest => foreign::SearchRequest, Topology => foreign::Topology,
 }
 

@@ -86,8 +86,7 @@ async fn inspect(
         tier.probe(Env::real().random.next_u128()).await?;
         return Ok((tier, Some(owner)));
     }
-    let credentials = remote.credentials(&cluster.admin.keyring)?;
-    if !holds_copies(&TierStore::open(&remote.endpoint, &credentials)?).await? {
+    if !holds_copies(&remote.open_unmarked(&cluster.admin.keyring)?).await? {
         let text = "the place holds no copies, so it may be an empty mount point or another \
                     bucket; the marker was not written";
         return Err(RemoteError::Rejected(text.to_owned()));

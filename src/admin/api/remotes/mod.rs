@@ -2,6 +2,7 @@
 
 mod claim;
 mod copy;
+mod options;
 mod registration;
 mod removal;
 mod report;

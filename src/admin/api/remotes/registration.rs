@@ -5,18 +5,20 @@ use std::path::Path;
 use enfilade_core::api::class::CLASS_KIND;
 use enfilade_core::api::document::{DocumentEdit, Documents};
 use enfilade_core::api::key::ObjectKey;
+use enfilade_core::api::level::Level;
 use enfilade_core::api::residency::RemoteId;
 use enfilade_core::api::root::{RootRefusal, RootView};
 use enfilade_core::env::Env;
 use enfilade_gateway::remotes::{self, Remote, RemoteKind};
-use enfilade_remote::s3::S3Client;
 use enfilade_remote::webhook::Webhook;
-use enfilade_remote::{Credentials, Location, Marker, RemoteError, TierStore};
+use enfilade_remote::{Location, Marker, RemoteError, TierStore};
 use futures::TryStreamExt as _;
+use tokio::time::timeout;
 
-use super::{Collection, claim, find, report, store};
+use super::{Collection, claim, find, options, report, store};
 use crate::api::error::{AdminError, Reply};
 use crate::api::extract::Cluster;
+use crate::health::FACTS_TIMEOUT;
 use crate::model::remotes::{RemoteJson, RemoteSettings};
 
 /// Each remote has up to two queues in every partition, and a connection pool in every gateway.
@@ -36,6 +38,7 @@ pub(super) async fn add(
     let noun = of.noun();
     check_name(of, name)?;
     cluster.require_level_2(&format!("a {noun}")).await?;
+    check_level(&cluster, &settings).await?;
     let failed = |error: RemoteError| refusal(error.context(format!("cannot add {noun} {name}")));
     let location: Location = url.parse().map_err(failed)?;
     let kind = match (of, &location) {
@@ -47,15 +50,14 @@ pub(super) async fn add(
     let mut remote = Remote::new(id, name, kind, location.into());
     apply(&cluster, &mut remote, &settings).map_err(failed)?;
     check_unique(&*cluster.documents().await?, &remote)?;
-    let credentials = settings.credentials.clone().unwrap_or_default();
     match kind {
         RemoteKind::Tier => {
             let (root, us) = (cluster.view().await?, claim::identity(&cluster).await?);
-            let marker = adopt(&cluster, &root, us, &mut remote, &credentials).await;
+            let marker = adopt(&cluster, &root, us, &mut remote).await;
             let marker = marker.map_err(failed)?;
             (remote.marker, remote.owner) = (marker.tier, marker.owner);
         }
-        _ => probe(&cluster, &remote).await.map_err(failed)?,
+        _ => probe(&cluster, &mut remote).await.map_err(failed)?,
     }
     insert(&cluster, &remote).await?;
     report::one(&cluster, &remote).await
@@ -90,16 +92,36 @@ pub(super) async fn update(
     if settings.name.as_ref().is_some_and(|new| *new != name) {
         return Err(AdminError::bad_request("a remote cannot be renamed"));
     }
+    check_level(&cluster, &settings).await?;
     let context = format!("cannot update {} {name}", of.noun());
     let failed = |error: RemoteError| refusal(error.context(&context));
     let mut remote = old.clone();
     remote.removing = false;
     apply(&cluster, &mut remote, &settings).map_err(failed)?;
-    if remote.endpoint != old.endpoint || settings.credentials.is_some() {
-        probe(&cluster, &remote).await.map_err(failed)?;
+    let requests = |remote: &Remote| {
+        let it = remote.options.clone();
+        let route = (remote.endpoint.clone(), it.proxy, it.virtual_hosted);
+        (route, it.kms_key, it.storage_class)
+    };
+    let asks = settings.credentials.is_some() || settings.options.read_back == Some(false);
+    if asks || requests(&remote) != requests(&old) {
+        probe(&cluster, &mut remote).await.map_err(failed)?;
+    } else if remote.is_cloud() && remote.options.checksum.is_none() {
+        // A tier that is down still takes its other settings.
+        let mut probed = remote.clone();
+        if let Ok(Ok(())) = timeout(FACTS_TIMEOUT, probe(&cluster, &mut probed)).await {
+            remote = probed;
+        }
     }
     store(&cluster, &remote, revision).await?;
     report::one(&cluster, &remote).await
+}
+
+async fn check_level(cluster: &Cluster, settings: &RemoteSettings) -> Result<(), AdminError> {
+    match settings.options.is_empty() {
+        true => Ok(()),
+        false => cluster.require_level(Level::THIRD, "this setting").await,
+    }
 }
 
 /// A failed probe is the request's fault, not the cluster's, so it is never a 5xx.
@@ -192,7 +214,9 @@ fn is_within(inner: &Remote, outer: &Remote) -> bool {
     let holds = |folder| format!("{place}/").starts_with(&format!("{root}/{folder}/"));
     outer.kind == RemoteKind::Tier
         && server(inner) == server(outer)
-        && ["objects", "buckets", "probes"].into_iter().any(holds)
+        && ["objects", "buckets", "probes", "erase", "restored"]
+            .into_iter()
+            .any(holds)
 }
 
 fn apply(cluster: &Cluster, remote: &mut Remote, new: &RemoteSettings) -> Result<(), RemoteError> {
@@ -210,6 +234,7 @@ fn apply(cluster: &Cluster, remote: &mut Remote, new: &RemoteSettings) -> Result
         }
     }
     endpoint.validate()?;
+    options::apply(remote, &new.options)?;
     if let Some(seconds) = new.keep_deleted_seconds {
         if remote.kind != RemoteKind::Tier || !(1..=KEEP_DELETED_MAX_S).contains(&seconds) {
             let text = "--keep-deleted applies to tiers, and must be from 1 second to 10 years";
@@ -224,22 +249,40 @@ fn apply(cluster: &Cluster, remote: &mut Remote, new: &RemoteSettings) -> Result
 }
 
 /// Checks the settings of a remote that has its identity. Only an owned tier is written to.
-async fn probe(cluster: &Cluster, remote: &Remote) -> Result<(), RemoteError> {
-    let (keyring, endpoint) = (&cluster.admin.keyring, &remote.endpoint);
-    let credentials = remote.credentials(keyring)?;
+async fn probe(cluster: &Cluster, remote: &mut Remote) -> Result<(), RemoteError> {
+    let keyring = &cluster.admin.keyring;
+    remote.options.checksum = None;
     match remote.kind {
         RemoteKind::Tier => {
             let tier = remote.open_tier(keyring)?;
             let facts = tokio::try_join!(cluster.view(), cluster.documents());
             let (root, documents) = facts.map_err(|_| metadata_unavailable())?;
             match tier.expected_marker().await?.owner == remotes::identity(&root, &documents) {
-                true => tier.probe(Env::real().random.next_u128()).await,
+                true => probe_writes(cluster, &root, remote).await,
                 false => holds_copies(&tier).await.map(drop),
             }
         }
-        RemoteKind::Bucket => S3Client::open(endpoint, &credentials)?.probe().await,
-        RemoteKind::Webhook => Webhook::open(endpoint, &credentials).map(drop),
+        RemoteKind::Bucket => remote.open_bucket(keyring)?.probe().await,
+        RemoteKind::Webhook => {
+            Webhook::open(&remote.endpoint, &remote.credentials(keyring)?).map(drop)
+        }
     }
+}
+
+/// Tests the requests of a tier, and records the checksum that its provider enforces.
+async fn probe_writes(
+    cluster: &Cluster,
+    root: &RootView,
+    remote: &mut Remote,
+) -> Result<(), RemoteError> {
+    let (keyring, nonce) = (&cluster.admin.keyring, Env::real().random.next_u128());
+    let tier = remote.open_unmarked(keyring)?;
+    tier.probe(nonce).await?;
+    if Level::new(root.level) >= Level::THIRD {
+        remote.options.checksum = tier.probe_checksum(nonce).await?;
+        remote.open_unmarked(keyring)?.probe_class(nonce).await?;
+    }
+    Ok(())
 }
 
 fn metadata_unavailable() -> RemoteError {
@@ -252,17 +295,16 @@ async fn adopt(
     root: &RootView,
     us: String,
     remote: &mut Remote,
-    credentials: &Credentials,
 ) -> Result<Marker, RemoteError> {
-    let (location, random) = (&remote.endpoint.location, Env::real().random);
-    let tier = TierStore::open(&remote.endpoint, credentials)?;
+    let (location, random) = (&remote.endpoint.location.clone(), Env::real().random);
+    let tier = remote.open_unmarked(&cluster.admin.keyring)?;
     if let Location::Folder(path) = location {
         check_parent(path).await?;
     }
     let marker = tier.marker().await?;
     let used = holds_copies(&tier).await?;
     if marker.as_ref().is_none_or(|marker| marker.owner == us) {
-        tier.probe(random.next_u128()).await?;
+        probe_writes(cluster, root, remote).await?;
         check_outside(cluster, root, location, &tier).await?;
     }
     if let Some(marker) = marker {

@@ -6,13 +6,14 @@ use std::time::Duration;
 use enfilade_core::api::document::Documents;
 use enfilade_core::api::residency::RemoteId;
 use enfilade_core::api::work::WorkStatus;
+use enfilade_gateway::jobs;
 use enfilade_gateway::remotes::{self, Remote, RemoteKind};
+use enfilade_host::plural::counted;
 use enfilade_remote::RemoteError;
-use enfilade_remote::s3::S3Client;
 use futures::{StreamExt as _, stream};
 use tokio::time::timeout;
 
-use super::{Collection, find};
+use super::{Collection, find, options};
 use crate::api::error::{AdminError, Reply};
 use crate::api::extract::{Cluster, Json};
 use crate::api::routes::Admin;
@@ -87,6 +88,8 @@ async fn describe(
         migrated_bytes: count(usage.migrated_bytes),
         damaged: count(usage.damaged),
         queued: queued(partitions, remote.id),
+        options: options::describe(&remote),
+        verification: options::verification(&remote),
         name: remote.name,
         endpoint: remote.endpoint.endpoint,
         region: remote.endpoint.region,
@@ -101,7 +104,7 @@ async fn check(admin: &Admin, remote: &Remote) -> Result<Option<String>, RemoteE
             Ok(Some(marker.owner))
         }
         RemoteKind::Bucket => {
-            let client = S3Client::open(&remote.endpoint, &remote.credentials(&admin.keyring)?)?;
+            let client = remote.open_bucket(&admin.keyring)?;
             client.probe().await.map(|()| None)
         }
         RemoteKind::Webhook => match admin.remote_faults().remove(&remote.name) {
@@ -121,15 +124,21 @@ pub(super) fn queued(partitions: &[WorkStatus], id: RemoteId) -> u64 {
 /// The warnings of `status`. They come from the gateways' checks, so no remote is contacted.
 pub(crate) async fn warnings(admin: &Admin, facts: &Facts, documents: &Documents) -> Vec<String> {
     let all = remotes::all(documents);
-    let mut usage = BTreeMap::new();
+    let (mut usage, mut warnings) = (BTreeMap::new(), Vec::new());
     if let Some(metadata) = admin.metadata.get().filter(|_| !all.is_empty())
         && let Ok(Ok(partitions)) = timeout(CHECK_TIMEOUT, metadata.work().status()).await
     {
         usage = remotes::usage(&partitions);
+        let failing = jobs::failing_queues(documents, &partitions).into_iter();
+        warnings.extend(failing.map(|(job, count)| {
+            format!(
+                "job {job} has set aside {} that failed; see `enfilade job entries {job}`",
+                counted(count, "entry", "entries")
+            )
+        }));
     }
     let mut faults = facts.inspection.remote_faults.clone();
     faults.extend(admin.remote_faults());
-    let mut warnings = Vec::new();
     for remote in &all {
         let Remote { name, kind, .. } = remote;
         if let Some(fault) = faults.get(name) {

@@ -1,5 +1,6 @@
 //! Audits of a tier, and recovery from it.
 
+use enfilade_core::api::level::Level;
 use enfilade_core::env;
 use enfilade_gateway::jobs::{self, JobSpec};
 use enfilade_gateway::remotes::{self, Remote};
@@ -25,8 +26,17 @@ pub(in crate::api) fn routes() -> Vec<Route> {
 async fn audit(
     Param(name): Param<String>,
     cluster: Cluster,
-    Json(AuditRequest { quick, repair }): Json<AuditRequest>,
+    Json(AuditRequest {
+        quick,
+        sample,
+        repair,
+    }): Json<AuditRequest>,
 ) -> Reply<Audit> {
+    if sample && quick {
+        return Err(AdminError::bad_request("choose either quick or sample"));
+    } else if sample {
+        cluster.require_level(Level::THIRD, "a sample").await?;
+    }
     let (remote, owner) = reachable_tier(&cluster, &name).await?;
     let (root, documents) = (cluster.view().await?, cluster.documents().await?);
     let us = remotes::identity(&root, &documents);
@@ -37,8 +47,12 @@ async fn audit(
         )));
     }
     let (tier, deep) = (remote.id, !quick);
+    let copies = match sample {
+        true => JobSpec::Sample { tier, repair },
+        false => JobSpec::Audit { tier, deep, repair },
+    };
     Ok(Json(Audit {
-        copies: start_once(&cluster, JobSpec::Audit { tier, deep, repair }).await?,
+        copies: start_once(&cluster, copies).await?,
         unreferenced: start_once(&cluster, JobSpec::Sweep { tier, repair }).await?,
     }))
 }

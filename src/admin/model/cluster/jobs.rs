@@ -1,3 +1,3 @@
 //! The JSON types of jobs.
 
-pub use enfilade_gateway::jobs::JobReport as Job;
+pub use enfilade_gateway::jobs::{AsideEntry, JobReport as Job};

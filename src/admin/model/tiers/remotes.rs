@@ -1,7 +1,9 @@
 //! Tiers, remote buckets and webhooks.
 
+use std::collections::BTreeMap;
+
 use enfilade_gateway::remotes::RemoteKind;
-use enfilade_remote::Credentials;
+use enfilade_remote::{Credentials, RestoreSpeed};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -22,6 +24,43 @@ pub struct RemoteSettings {
     #[schema(value_type = Option<foreign::Credentials>)]
     pub credentials: Option<Credentials>,
     pub keep_deleted_seconds: Option<u64>,
+    /// They require level 3.
+    #[serde(skip_serializing_if = "RemoteOptions::is_empty")]
+    pub options: RemoteOptions,
+}
+
+/// The further settings of a remote. All after `bandwidth` apply only to tiers.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct RemoteOptions {
+    /// The URL of an HTTP proxy. Empty text removes it, `sse_kms_key` or `storage_class`.
+    pub proxy: Option<String>,
+    /// Whether the bucket's name is part of the endpoint's host name.
+    pub virtual_hosted: Option<bool>,
+    /// The limit of the cluster for each direction, in bytes per second; 0 removes it.
+    pub bandwidth: Option<u64>,
+    /// The key that the SSE-KMS header of uploads names.
+    pub sse_kms_key: Option<String>,
+    /// The provider's class for new data.
+    pub storage_class: Option<String>,
+    /// The days that the provider bills at least; by default those of the class.
+    pub minimum_days: Option<u32>,
+    /// `bulk`, `standard` or `expedited`.
+    #[schema(value_type = Option<String>)]
+    pub restore_speed: Option<RestoreSpeed>,
+    /// The days for which the provider keeps a restored copy online.
+    pub restore_days: Option<u32>,
+    /// Whether uploads are read back even if the provider checks their checksums.
+    pub read_back: Option<bool>,
+    /// Decimal numbers for `write`, `read` and `restore` (1,000 requests), `upload`, `download` and
+    /// `retrieval` (a GiB) and `storage` (a GiB for 30 days). Empty text removes a price.
+    pub prices: BTreeMap<String, String>,
+}
+
+impl RemoteOptions {
+    pub fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
 }
 
 /// The body of `POST tiers/{name}/claim`.
@@ -105,4 +144,10 @@ pub struct RemoteJson {
     pub damaged: u64,
     /// The entries in its queues.
     pub queued: u64,
+    /// The settings that are in force.
+    #[serde(default)]
+    pub options: RemoteOptions,
+    /// How a tier verifies uploads: `read-back`, or the name of the provider's checksum.
+    #[serde(default)]
+    pub verification: Option<String>,
 }

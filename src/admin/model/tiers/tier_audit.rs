@@ -13,6 +13,9 @@ pub struct AuditRequest {
     /// Whether to check only lengths and manifests.
     #[serde(default)]
     pub quick: bool,
+    /// Whether to compare stored checksums, and download only a few chunks. It requires level 3.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub sample: bool,
     #[serde(default)]
     pub repair: bool,
 }

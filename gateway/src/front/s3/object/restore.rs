@@ -54,8 +54,8 @@ pub(crate) async fn restore(
     Err(contended())
 }
 
-/// The days of a request; 0 if it has none, which asks for a permanent recall. All retrieval tiers
-/// are equally fast.
+/// The days of a request; 0 if it has none, which asks for a permanent recall. The tier's settings
+/// decide the speed of a provider's restore.
 fn days_of_body(body: &[u8]) -> S3Result<u32> {
     if body.is_empty() {
         return Ok(0);

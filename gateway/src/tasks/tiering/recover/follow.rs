@@ -54,7 +54,7 @@ impl Follower<'_> {
                 self.task.skip("changed by this cluster since its claim");
                 return Ok(false);
             }
-            let latest = read_manifest(self.task, self.tier_store, &manifest.name).await?;
+            let latest = read_manifest(self.task, self.tier_store, &manifest.name, false).await?;
             if latest != *manifest {
                 plan = self.plan(bucket, &record, current, &latest).await?;
             }
@@ -283,7 +283,7 @@ impl Follower<'_> {
 
     /// The manifest of a copy, unless it is missing or corrupt.
     pub(super) async fn manifest(&self, name: &str) -> Result<Option<Manifest>, JobError> {
-        match read_manifest(self.task, self.tier_store, name).await {
+        match read_manifest(self.task, self.tier_store, name, false).await {
             Err(TierError::Damaged(_)) => Ok(None),
             result => Ok(Some(result?)),
         }
@@ -295,8 +295,13 @@ pub(super) async fn read_manifest(
     task: &TaskContext,
     tier_store: &TierStore,
     name: &str,
+    is_listed: bool,
 ) -> Result<Manifest, TierError> {
-    let manifest = insist(|| Manifest::read(tier_store, name)).await?;
+    // If a listed manifest seems missing, the one in the index of its pack is still outdated.
+    let manifest = match is_listed {
+        true => insist(|| Manifest::read_own(tier_store, name)).await?,
+        false => insist(|| Manifest::read(tier_store, name)).await?,
+    };
     Ok(storable(task, manifest))
 }
 

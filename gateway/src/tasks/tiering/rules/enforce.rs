@@ -19,9 +19,10 @@ use crate::store::config::BucketConfig as _;
 use crate::store::rules::day;
 use crate::store::rules::tiering::Policy;
 use crate::tasks::reencode;
+use crate::tasks::tiering::estimate::estimate;
 use crate::tasks::tiering::place::PlaceOutcome;
 use crate::tasks::tiering::{
-    Goal, Local, Version, drop_copies, find_bucket, is_uploading, refresh_descriptions, reload,
+    Goal, Local, Version, drop_copies, find_bucket, is_abandoned, refresh_descriptions, reload,
 };
 
 /// Enforces the rules of all buckets, ends restores, and cleans up after abandoned transfers.
@@ -49,6 +50,9 @@ impl Handler for StandingPass {
             enforce(task, &bucket, &key, record.stamp).await
         };
         task.scan(whole_buckets(task), select, visit).await?;
+        if task.is_slice() {
+            return Ok(());
+        }
         staging::abort_abandoned(task, calendar(task)).await?;
         if task.locate(&RowPrefix::from_bytes(Vec::new())).is_eq() {
             refresh_descriptions(task.store()).await;
@@ -92,12 +96,14 @@ impl Handler for BucketPass {
         let visit = |bucket: Bucket,
                      version: ScannedVersion,
                      goal: Result<Option<Goal>, JobError>| async move {
-            if skips(task, goal?, &version.record) {
+            let goal = goal?;
+            if skips(task, goal.clone(), &version.record) {
                 return Ok(());
             }
             if self.dry_run {
                 count(task, version.record.len);
-                return Ok(());
+                let subject = (&bucket, version.key.as_str());
+                return goal.map_or(Ok(()), |it| estimate(task, subject, &version.record, &it));
             }
             enforce(task, &bucket, &version.key, version.record.stamp).await
         };
@@ -200,7 +206,7 @@ async fn drop_abandoned_copies(
     record: &ObjectRecord,
 ) -> Result<(), JobError> {
     for pending in record.residency().in_state(CopyState::Pending) {
-        if !is_uploading(task, record, pending).await {
+        if is_abandoned(task, record, pending).await {
             drop_copies(task, bucket, key, record.stamp, |_, copy| copy == pending).await?;
         }
     }

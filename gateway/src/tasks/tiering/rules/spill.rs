@@ -9,12 +9,17 @@ use std::time::Duration;
 use enfilade_core::api::heartbeat::DriveReport;
 use enfilade_core::api::root::RootCommand;
 use enfilade_core::api::space;
+use enfilade_core::api::work::ScannedVersion;
 use enfilade_placement::units::ByteSize;
 
-use super::survey::{Survey, Tally};
+use super::goal::{last_use_ms, spill_tier};
+use super::survey::{Survey, Tally, for_each_version};
+use super::{buckets, objection, policy_of};
 use crate::jobs::{Handler, JobError, TaskContext};
 use crate::path::watermarks::{FULL_PERCENT, Fill, Shortage, Watermarks};
 use crate::store::Store;
+use crate::tasks::tiering::estimate::estimate;
+use crate::tasks::tiering::{Goal, Local};
 
 /// The shortest pause between two rounds.
 const PAUSE_MIN: Duration = Duration::from_secs(2);
@@ -113,6 +118,9 @@ impl Handler for Preview {
         let pressure = pressure.ok_or_else(silent)?;
         let survey = Survey::take(task, self.0).await?;
         let decision = pressure.decide(&survey).filter(|_| pressure.is_high);
+        if let Some(cutoff) = decision.and_then(|(shortage, _)| shortage.colder_than_ms) {
+            self.estimate(task, cutoff).await?;
+        }
         let spilled = decision.map(|(_, tally)| tally).unwrap_or_default();
         let movable = survey.movable.total;
         task.progress(|progress| {
@@ -124,6 +132,33 @@ impl Handler for Preview {
                 ByteSize::bytes(movable.bytes),
             ));
         });
+        Ok(())
+    }
+}
+
+impl Preview {
+    /// Bills the versions that were last used before `cutoff`.
+    async fn estimate(&self, task: &TaskContext, cutoff: u64) -> Result<(), JobError> {
+        let (store, mut scanned) = (task.store(), 0);
+        task.progress(|progress| scanned = progress.scanned);
+        for bucket in buckets(store) {
+            let Ok(policy) = policy_of(store, &bucket) else {
+                continue;
+            };
+            let mut result = Ok(());
+            let add = |ScannedVersion { key, record, .. }: &ScannedVersion| {
+                let tier = spill_tier(self.0, &policy, key, record);
+                let may_go = |tier: &_| objection(store, *tier, record, task.now_ms()).is_none();
+                if let Some(class) = tier.filter(may_go).filter(|_| last_use_ms(record) < cutoff) {
+                    let (copies, local) = (Vec::new(), Local::Drop { class });
+                    let added = estimate(task, (&bucket, key), record, &Goal { copies, local });
+                    result = result.clone().and(added);
+                }
+            };
+            for_each_version(task, &bucket, add).await?;
+            result?;
+        }
+        task.progress(|progress| progress.scanned = scanned);
         Ok(())
     }
 }

@@ -35,11 +35,7 @@ impl Copies {
         let open = move |remote: Remote| {
             let client = match remote.kind {
                 RemoteKind::Tier => Client::Tier(remote.open_tier(&keyring).ok()?),
-                RemoteKind::Bucket => {
-                    let credentials = remote.credentials(&keyring).ok()?;
-                    let client = S3Client::open(&remote.endpoint, &credentials).ok()?;
-                    Client::Source(Box::new(client))
-                }
+                RemoteKind::Bucket => Client::Source(Box::new(remote.open_bucket(&keyring).ok()?)),
                 RemoteKind::Webhook => return None,
             };
             Some((remote.id, client))
