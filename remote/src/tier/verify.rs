@@ -30,7 +30,7 @@ pub enum Seal {
     Unknown,
 }
 
-/// What a provider tells of an object without a download.
+/// The state of a stored object, from a HEAD request.
 #[derive(Debug, Clone)]
 pub struct Stored {
     /// The length in bytes.

@@ -22,6 +22,9 @@ use crate::store::{StoreError, class};
 /// The longest blob: the largest PUT, with room for its frames.
 const BLOB_MAX: u64 = 6 << 30;
 
+/// Longer parts are divided, because a crash loses the blob that is being written.
+const BLOB_STEP: u64 = 64 << 20;
+
 /// A shorter blob could be inline, which only the last may be. Compression can shorten any part.
 const BLOB_MIN: u64 = 1 << 20;
 
@@ -143,8 +146,8 @@ fn failed(error: StoreError) -> JobError {
     relocation_failed("failed to recall", error)
 }
 
-/// The lengths of the new blobs: one for each part, or for several that are short. Only an adopted
-/// object can be too large for that.
+/// The lengths of the new blobs: one for each part, for several that are short, or for a piece of a
+/// long one. Only an adopted object can be too large for one blob per part.
 fn blob_lens(record: &ObjectRecord) -> Vec<u64> {
     let (mut lens, total) = (record.stored_parts(), record.stored_len());
     lens.retain(|len| *len > 0);
@@ -155,6 +158,11 @@ fn blob_lens(record: &ObjectRecord) -> Vec<u64> {
         }
         is_short
     });
+    let count = |len: u64| len.div_ceil(BLOB_STEP);
+    if lens.iter().map(|len| count(*len)).sum::<u64>() <= PARTS_MAX {
+        let pieces = |len| (0..count(len)).map(move |index| (len + index) / count(len));
+        return lens.into_iter().flat_map(pieces).collect();
+    }
     if lens.iter().all(|len| *len <= BLOB_MAX) {
         return lens;
     }

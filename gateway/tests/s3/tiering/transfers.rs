@@ -60,8 +60,26 @@ async fn a_recall_keeps_its_parts_through_a_crash() {
             .await;
     }
     upload.complete().await;
+    crash_a_recall(&cloud, ".1").await;
+    assert!(cloud.is_intact(0, LARGE).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_recall_of_one_long_encrypted_part_keeps_its_first_half_through_a_crash() {
+    let (cloud, len) = (Cloud::start(true, None).await, (64 << 20) + 1);
+    let put = call("PUT", "/data/0").header("x-amz-server-side-encryption", "AES256");
+    let client = &cloud.fixture.client;
+    client.send(put.body(body(0, len))).await.expect(200);
+    crash_a_recall(&cloud, ".3").await;
+    assert!(cloud.is_intact(0, len).await);
+    let part = client.send(call("GET", "/data/0").query("partNumber", "1"));
+    assert_eq!(part.await.body.len(), len);
+}
+
+/// Migrates an object, and interrupts its recall at the chunk with this suffix.
+async fn crash_a_recall(cloud: &Cloud, chunk: &str) {
     cloud.fixture.run(Migrate, CLOUD).await;
-    cloud.tier.refuse("GET objects/", ".1");
+    cloud.tier.refuse("GET objects/", chunk);
     let metadata = &cloud.fixture.cluster.metadata;
     let parts = || {
         metadata
@@ -74,12 +92,12 @@ async fn a_recall_keeps_its_parts_through_a_crash() {
     cloud
         .pass_until("a part is staged", Duration::ZERO, || parts() > before)
         .await;
-    crash(&cloud);
+    crash(cloud);
     cloud.tier.stop_faults();
     cloud.fixture.cluster.run_jobs();
     cloud.job_until(job, |job| job.state.has_ended()).await;
     assert_eq!(cloud.tier.served("GET objects/", ".0").0, 1);
-    assert!(cloud.fixture.record("0").await.is_local() && cloud.is_intact(0, LARGE).await);
+    assert!(cloud.fixture.record("0").await.is_local());
 }
 
 #[tokio::test(start_paused = true)]
