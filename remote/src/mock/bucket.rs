@@ -132,7 +132,7 @@ impl MockBucket {
         }
     }
 
-    /// Cuts a stored object short. Unless it `keeps_metadata`, it is as if replaced by another tool.
+    /// Cuts a stored object short. Unless it `keeps_metadata`, it also loses its seal.
     pub fn truncate(&self, key: &str, len: usize, keeps_metadata: bool) {
         if let Some(object) = self.0.lock().objects.get_mut(key) {
             object.body.truncate(len);
