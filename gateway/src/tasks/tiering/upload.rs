@@ -25,6 +25,10 @@ use crate::store::tier::{backoff, is_ours, is_packed, name_of};
 /// How often a job looks at the upload of another job that it waits for.
 const POLL: Duration = Duration::from_millis(250);
 
+/// The longest that a job waits for one with a higher id. After interrupted runs, two jobs may each
+/// wait for a copy that the other has yet to return to, so one must give way.
+const YIELD_AFTER: Duration = Duration::from_secs(10);
+
 /// An upload is presumed dead after this time, plus the time of its bytes at the lowest rate.
 const UPLOAD_TIME_MS: u64 = 60_000;
 
@@ -158,10 +162,17 @@ async fn wait_for_other_job(
     let Some(copy) = copy_in(record, tier, CopyState::Pending) else {
         return Ok(false);
     };
-    let mut waited = false;
-    while is_uploading(version.task, record, copy).await {
+    let (task, mut waited) = (version.task, false);
+    let yields = CopyName::parse(&copy.name).is_some_and(|name| name.job.0 > task.id().0);
+    let clock = &task.store().env.clock;
+    let end = clock.now() + YIELD_AFTER;
+    while is_uploading(task, record, copy).await {
+        if yields && clock.now() >= end {
+            let text = "another job is still writing its copy; retrying";
+            return Err(JobError::Retry(text.to_owned()));
+        }
         waited = true;
-        version.task.store().env.clock.sleep(POLL).await;
+        clock.sleep(POLL).await;
         if version.while_pending(tier, &copy.name).await?.is_none() {
             break;
         }

@@ -3,14 +3,17 @@
 use std::time::Duration;
 
 use enfilade_core::api::MetadataClient as _;
+use enfilade_core::api::command::{KeyOp, WriteRequest};
+use enfilade_core::api::extension::Amendment;
 use enfilade_core::api::work::Queue;
 use enfilade_core::env::Env;
 use enfilade_gateway::jobs::MoveAction::{Migrate, Recall};
 use enfilade_gateway::jobs::{self, JobReport, JobSpec};
 use enfilade_gateway::tiering::rules::{Policy, Rule};
+use enfilade_placement::RequestId;
 
 use super::cloud::{CLOUD, Cloud, body};
-use super::fixture::COLD;
+use super::fixture::{COLD, Options};
 use crate::encryption::fixture::{Mode, Upload};
 use crate::support::client::call;
 
@@ -177,4 +180,55 @@ async fn entries_for_a_tier_that_is_down_are_set_aside_listed_and_retried() {
     })
     .await;
     assert_eq!(fixture.manifests(COLD).len(), 300);
+}
+
+#[tokio::test(start_paused = true)]
+async fn two_moves_that_each_meet_an_interrupted_copy_of_the_other_both_end() {
+    let cloud = Cloud::start(true, None).await;
+    cloud.fill(&[300_000; 2]).await;
+    let (fixture, cluster) = (&cloud.fixture, &cloud.fixture.cluster);
+    cluster.kill_jobs();
+    let (root, mut moves) = (cluster.gateway.view().root(), Vec::new());
+    for (prefix, key) in [("0", "1"), ("1", "0")] {
+        let spec = fixture.spec(
+            Migrate,
+            CLOUD,
+            Options {
+                prefix,
+                ..Options::default()
+            },
+        );
+        let job = jobs::submit(&*cluster.metadata, &Env::real(), spec)
+            .await
+            .unwrap();
+        let name = format!(
+            "{:032x}-{}-{}-{:x}-1",
+            7, root.cluster, root.incarnation, job.0
+        );
+        let (record, bucket) = (fixture.record(key).await, &root.buckets["data"]);
+        let op = KeyOp::Amend {
+            stamp: record.stamp,
+            revision: 0,
+            // As for a large object, the time limit of the upload is far away.
+            at_ms: record.modified_ms + 86_400_000,
+            change: Amendment::BeginCopy {
+                remote: CLOUD,
+                name,
+            },
+        };
+        let request = WriteRequest {
+            request: RequestId::new(job.0.into()),
+            bucket: bucket.id,
+            revision: bucket.revision,
+            key: key.to_owned(),
+            op,
+        };
+        cluster.metadata.write(request).await.unwrap().unwrap();
+        moves.push(job);
+    }
+    cluster.run_jobs();
+    for job in moves {
+        let done = cloud.job_until(job, |job| job.state.has_ended()).await;
+        assert_eq!((done.objects, done.failed), (1, 0));
+    }
 }
