@@ -121,6 +121,8 @@ async fn damaged_members_and_one_in_doubt_do_not_wait_for_each_other() {
         station.agent.context.stop.cancel();
         station.drive.take_away(&ward.key(member).file());
         ward.restart(member).await;
+        // A restart makes it reachable, and two members in doubt would end the doubt of the third.
+        ward.nodes.remove(EnclosureId::new(u32::from(member) + 1));
         let (engine, log) = (ward.engine(member), MissingLog::unknown(ward.key(member)));
         assert!(engine.lose(log, Epoch::default()).await.unwrap());
     }
