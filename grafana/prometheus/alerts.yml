@@ -17,7 +17,7 @@ groups:
           runbook_url: docs/operations/alerts.md#enfiladeprocessdown
 
       - alert: EnfiladeNoTargets
-        expr: absent(up{job="enfilade"})
+        expr: absent(up{job="enfilade", role!="nas"})
         for: 2m
         labels:
           severity: critical
@@ -598,3 +598,28 @@ groups:
           summary: "QoS keeps refusing requests of {{ $labels.tenant }}"
           description: "Its clients send more than its limit or its share allows."
           runbook_url: docs/operations/alerts.md#enfiladeqosrefusals
+
+      # Names wait for the next catalog, which is written every hour by default.
+      - alert: EnfiladeNasChangesUnprotected
+        expr: >-
+          enfilade_nas_oldest_change_age_seconds{kind="data"} > 3600
+          or enfilade_nas_oldest_change_age_seconds{kind="names"} > 3 * 3600
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            bucket {{ $labels.bucket }} lacks changes to {{ $labels.kind }} of its NAS volume that
+            are {{ $value | humanizeDuration }} old
+          description: "They exist only on the file server. Run `enfilade nas status` there."
+          runbook_url: docs/operations/alerts.md#enfiladenaschangesunprotected
+
+      - alert: EnfiladeNasDisconnected
+        expr: enfilade_nas_connected == 0
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: "the NAS volume of bucket {{ $labels.bucket }} is not connected to its cluster"
+          description: "Stubs may be unreadable. `enfilade nas status` gives the cause."
+          runbook_url: docs/operations/alerts.md#enfiladenasdisconnected

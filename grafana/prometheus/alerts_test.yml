@@ -1147,3 +1147,77 @@ tests:
       - eval_time: 6m
         alertname: EnfiladeRepairBlocked
         exp_alerts: []
+
+  - name: a NAS volume may keep data for an hour and names for three, until they are in the bucket
+    interval: 1m
+    input_series:
+      - series: 'enfilade_nas_oldest_change_age_seconds{job="enfilade", bucket="media", kind="data"}'
+        values: "0+60x120 0x90"
+      - series: 'enfilade_nas_oldest_change_age_seconds{job="enfilade", bucket="media", kind="names"}'
+        values: "0+60x200 0x10"
+    alert_rule_test:
+      - eval_time: 60m
+        alertname: EnfiladeNasChangesUnprotected
+        exp_alerts: []
+      - eval_time: 70m
+        alertname: EnfiladeNasChangesUnprotected
+        exp_alerts:
+          - exp_labels: {severity: warning, job: enfilade, bucket: media, kind: data}
+            exp_annotations:
+              summary: "bucket media lacks changes to data of its NAS volume that are 1h 10m 0s old"
+              description: "They exist only on the file server. Run `enfilade nas status` there."
+              runbook_url: docs/operations/alerts.md#enfiladenaschangesunprotected
+      - eval_time: 180m
+        alertname: EnfiladeNasChangesUnprotected
+        exp_alerts: []
+      - eval_time: 190m
+        alertname: EnfiladeNasChangesUnprotected
+        exp_alerts:
+          - exp_labels: {severity: warning, job: enfilade, bucket: media, kind: names}
+            exp_annotations:
+              summary: "bucket media lacks changes to names of its NAS volume that are 3h 10m 0s old"
+              description: "They exist only on the file server. Run `enfilade nas status` there."
+              runbook_url: docs/operations/alerts.md#enfiladenaschangesunprotected
+      - eval_time: 205m
+        alertname: EnfiladeNasChangesUnprotected
+        exp_alerts: []
+
+  - name: a disconnected NAS volume alarms until it returns, and a brief outage does not
+    interval: 1m
+    input_series:
+      - series: 'enfilade_nas_connected{job="enfilade", bucket="media"}'
+        values: "0x9 1x5"
+      - series: 'enfilade_nas_connected{job="enfilade", bucket="brief"}'
+        values: "1x4 0x2 1x7"
+    alert_rule_test:
+      - eval_time: 4m
+        alertname: EnfiladeNasDisconnected
+        exp_alerts: []
+      - eval_time: 7m
+        alertname: EnfiladeNasDisconnected
+        exp_alerts:
+          - exp_labels: {severity: critical, job: enfilade, bucket: media}
+            exp_annotations:
+              summary: "the NAS volume of bucket media is not connected to its cluster"
+              description: "Stubs may be unreadable. `enfilade nas status` gives the cause."
+              runbook_url: docs/operations/alerts.md#enfiladenasdisconnected
+      - eval_time: 12m
+        alertname: EnfiladeNasDisconnected
+        exp_alerts: []
+
+  - name: the static target of a NAS volume does not hide a failed discovery
+    interval: 1m
+    input_series:
+      - series: 'up{job="enfilade", role="nas", instance="a"}'
+        values: "1x5"
+    alert_rule_test:
+      - eval_time: 3m
+        alertname: EnfiladeNoTargets
+        exp_alerts:
+          - exp_labels: {severity: critical, job: enfilade}
+            exp_annotations:
+              summary: "Prometheus has discovered no Enfilade process"
+              description: >-
+                No other alert can fire. Check the service discovery URLs of the scrape
+                configuration.
+              runbook_url: docs/operations/alerts.md#enfiladenotargets

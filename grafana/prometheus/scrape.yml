@@ -18,3 +18,7 @@ scrape_configs:
     http_sd_configs:
       - url: http://127.0.0.1:9001/prometheus/targets
         refresh_interval: 10s
+    # Discovery does not list NAS volumes. Add the address of each one's --metrics:
+    # static_configs:
+    #   - targets: ["nas1.example.com:9464"]
+    #     labels: {role: nas}

@@ -65,9 +65,9 @@ def test_the_schema_rejects_misspelt_keys_and_wrong_values(tmp_path):
     assert rejected == set(mistakes), output
 
 
-def test_the_seven_dashboards_link_to_each_other():
+def test_the_eight_dashboards_link_to_each_other():
     dashboards = monitoring.dashboards()
-    names = {"overview", "chains", "s3", "metadata", "growth", "tiering", "efficiency"}
+    names = {"overview", "chains", "s3", "metadata", "growth", "tiering", "nas", "efficiency"}
     assert set(dashboards) == names
     for name, dashboard in dashboards.items():
         assert dashboard["uid"] == f"enfilade-{name}"

@@ -5,10 +5,13 @@ import os
 import random
 import re
 import shutil
+import socket
 import time
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from functools import partial
 
+import capabilities
 import metrics_reference
 import monitoring
 import pytest
@@ -20,6 +23,8 @@ BUCKET = "watched"
 CONTENT = random.Random(1).randbytes(1 << 20)
 KEYS = ["cold", *(f"hot-{number}" for number in range(12))]
 REPAIR_ALERTS = "EnfiladeDriveFailing|EnfiladeVolumes.*|EnfiladeFragmentsNotRepaired"
+# If ENFILADE_SKIP lists one of these, no NAS volume is watched, and the tests that need one skip.
+NAS_NEEDS = ("root", "fuse", "loop")
 # Only a race with a failure produces this metric, so it keeps its row if the run misses it.
 RARE = {"enfilade_storage_node_refused_total"}
 # These panels show only faults that the fixtures do not cause, or moves that outlast a scrape.
@@ -40,6 +45,8 @@ class Watched:
     # Every metric that a process has exported, by name.
     metrics: dict
     began: float
+    # The address of the NAS volume's metrics.
+    nas: str | None
 
     def admin(self, *arguments):
         return json.loads(self.server.admin(*arguments, "--json"))
@@ -50,8 +57,9 @@ class Watched:
     def collect(self):
         run_file = self.server.run_file()
         running = [one for one in run_file["enclosures"] if one["state"] == "running"]
-        for process in [run_file, *running]:
-            page = monitoring.get(f"http://{process['admin']}/metrics")
+        addresses = [process["admin"] for process in [run_file, *running]]
+        for address in filter(None, [*addresses, self.nas]):
+            page = monitoring.get(f"http://{address}/metrics")
             self.metrics |= metrics_reference.parse(page)
         return self.metrics
 
@@ -86,16 +94,65 @@ def settle(find_problems):
         time.sleep(1)
 
 
+@contextmanager
+def mount_nas(server, folder):
+    """Mounts a NAS volume with one file, and yields the address of its metrics."""
+    if set(NAS_NEEDS) & set(capabilities.SKIPPED):
+        yield None
+        return
+    for capability in NAS_NEEDS:
+        capabilities.require(capability)
+    # The temporary folder may be on neither XFS nor ext4.
+    image, disk, mount = folder / "image", folder / "disk", folder / "mount"
+    disk.mkdir()
+    cluster.run("mkfs.ext4", "-q", image, "64M")
+    with ExitStack() as stack:
+        cluster.run("mount", "-o", "loop", image, disk)
+        stack.callback(cluster.run, "umount", "--lazy", disk)
+        server.admin("nas", "init", "files", "--backing", disk / "volume")
+        with socket.create_server(("127.0.0.1", 0)) as free:
+            address = f"127.0.0.1:{free.getsockname()[1]}"
+        # --supervised leaves the mount point mutable, so that it can be removed.
+        command = [os.environ["ENFILADE"], "nas", "mount", disk / "volume", mount]
+        command += ["--supervised", "--idle", "1s", "--metrics", address]
+        daemon = stack.enter_context(
+            cluster.background(command, folder, lambda out: "is mounted" in out, {})
+        )
+        stack.callback(daemon.wait, cluster.TIMEOUT)
+        stack.callback(daemon.terminate)
+        (mount / "small").write_bytes(CONTENT[:1000])
+        yield address
+
+
+@contextmanager
+def start_prometheus(folder, admin, nas):
+    """Runs Prometheus, with the example of a static target in scrape.yml pointing at `nas`."""
+    copy = shutil.copytree(monitoring.GRAFANA / "prometheus", folder / "grafana/prometheus")
+    if nas:
+        head, start, rest = (copy / "scrape.yml").read_text().partition("# static_configs:")
+        assert "nas1.example.com:9464" in rest
+        example = (start + rest).replace("# ", "").replace("nas1.example.com:9464", nas)
+        (copy / "scrape.yml").write_text(head + example)
+    with ExitStack() as stack:
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(monitoring, "GRAFANA", copy.parent)
+            prometheus = stack.enter_context(monitoring.start(folder, admin))
+        yield prometheus
+
+
 @pytest.fixture(scope="module")
 def watched(clean_environment, tmp_path_factory):
-    """Six enclosures in two chains, with objects on the drives and on a tier."""
+    """Six enclosures in two chains, with objects on the drives and on a tier, and a NAS volume."""
     flags = ["--processes", "--chains", "2", "--drives", "2", "--drive-capacity", "256MiB"]
     flags += ["--audit-log", "audit.log"]
     with (
         cluster.start(tmp_path_factory.mktemp("watched"), *flags) as server,
-        monitoring.start(tmp_path_factory.mktemp("prometheus"), server.run_file()["admin"]) as one,
+        mount_nas(server, tmp_path_factory.mktemp("nas")) as nas,
+        start_prometheus(
+            tmp_path_factory.mktemp("prometheus"), server.run_file()["admin"], nas
+        ) as one,
     ):
-        watched = Watched(server, one, {}, time.time())
+        watched = Watched(server, one, {}, time.time(), nas)
         s3 = server.client("s3")
         s3.create_bucket(Bucket=BUCKET)
         for key in KEYS:
@@ -109,6 +166,12 @@ def watched(clean_environment, tmp_path_factory):
         wait_for(lambda: one.enclosures() == watched.chains())
         yield watched
     cluster.remove(server.folder / "data")
+
+
+@pytest.fixture
+def with_nas():
+    for capability in NAS_NEEDS:
+        capabilities.skip_if_listed(capability)
 
 
 @pytest.fixture(scope="module")
@@ -198,7 +261,7 @@ def test_a_nearly_full_quota_raises_its_alert_until_it_is_raised(watched):
     settle(alerts)
 
 
-@pytest.mark.usefixtures("drive_loss", "outage", "conversion")
+@pytest.mark.usefixtures("drive_loss", "outage", "conversion", "with_nas")
 def test_every_panel_has_data_and_the_labels_of_its_legend(watched):
     def find_empty_panels():
         use_s3(watched)
@@ -251,7 +314,7 @@ def test_every_alert_query_runs(watched):
         watched.history(rule["query"])
 
 
-@pytest.mark.usefixtures("drive_loss", "outage")
+@pytest.mark.usefixtures("drive_loss", "outage", "with_nas")
 def test_the_metrics_reference_is_current(watched):
     """With UPDATE_METRICS_REFERENCE=1, rewrites docs/reference/metrics.md first."""
     use_s3(watched)
