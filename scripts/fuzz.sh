@@ -3,8 +3,8 @@
 #
 #   scripts/fuzz.sh [TARGET] [SECONDS]
 #
-# TARGET is policy, form, chunked, pack, signature, expression, records or all (the default). Each runs
-# for SECONDS (300).
+# TARGET is policy, form, chunked, pack, nas, signature, expression, records or all (the default).
+# Each runs for SECONDS (300).
 set -euo pipefail
 # shellcheck source=scripts/tools.sh
 source "$(dirname "${BASH_SOURCE[0]}")/tools.sh"
@@ -15,7 +15,7 @@ fail() {
   exit 2
 }
 
-targets=(policy form chunked pack signature expression records)
+targets=(policy form chunked pack nas signature expression records)
 seconds=${2:-300}
 if [ "${1:-all}" != all ]; then
   [ -f "fuzz/targets/$1.rs" ] || fail "unknown target $1: use all or one of ${targets[*]}"

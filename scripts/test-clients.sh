@@ -125,9 +125,15 @@ install_grafana_schema 13.2.3 5.9.3
 command -v openssl >/dev/null || "$root/scripts/setup.sh" --packages openssl
 packages=()
 for pair in smbd:samba smbclient:smbclient s3fs:s3fs fusermount3:fuse3 nfs-cat:libnfs-utils \
-  mkfs.xfs:xfsprogs mkfs.ext4:e2fsprogs ip:iproute2 systemctl:systemd pgrep:procps; do
+  mkfs.xfs:xfsprogs mkfs.ext4:e2fsprogs ip:iproute2 systemctl:systemd pgrep:procps \
+  ganesha.nfsd:nfs-ganesha rsync:rsync setfacl:acl; do
   PATH=$PATH:/usr/sbin command -v "${pair%:*}" >/dev/null || packages+=("${pair#*:}")
 done
+compgen -G '/usr/lib/*/ganesha/libfsalvfs.so*' >/dev/null || packages+=(nfs-ganesha-vfs)
+# Newer distributions have these modules in the package samba.
+if ! compgen -G '/usr/lib/*/samba/vfs/streams_xattr.so' >/dev/null; then
+  packages+=(samba-vfs-modules)
+fi
 compgen -G '/usr/lib/*/faketime/libfaketimeMT.so.1' >/dev/null || packages+=(libfaketime)
 for pair in curl:curl fish:fish man:man-db systemd-analyze:systemd zsh:zsh; do
   command -v "${pair%:*}" >/dev/null || packages+=("${pair#*:}")

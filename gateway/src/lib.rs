@@ -17,7 +17,7 @@ pub use front::{access, search, select};
 pub use path::{compression, digest, metrics, settings, view, volumes};
 pub use store::owner::account_of as bucket_account;
 pub use store::rules::lifecycle::{KIND as LIFECYCLE_KIND, transitions_to};
-pub use store::{class, identity, kms, quota, remotes, subject};
+pub use store::{class, identity, kms, nas, quota, remotes, subject};
 pub use tasks::{extraction, inline, notification, reencode, replication, tiering};
 
 /// Adoption of an existing S3 bucket, which is only ever read.

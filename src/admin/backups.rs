@@ -4,6 +4,7 @@ pub mod metrics;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use enfilade_core::api::root::RootView;
@@ -12,6 +13,7 @@ use enfilade_host::transport::Transport;
 use enfilade_placement::{DriveState, EnclosureId, EnclosureState};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
 use utoipa::ToSchema;
 
 use crate::client::AdminClient;
@@ -23,6 +25,9 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 /// The latest report of each enclosure of this process.
 static REPORTS: Mutex<BTreeMap<u32, Report>> = Mutex::new(BTreeMap::new());
 
+/// A backup is due unless one began at or after this time, in milliseconds of Unix time.
+static REQUESTED_MS: LazyLock<watch::Sender<u64>> = LazyLock::new(|| watch::Sender::new(0));
+
 /// The backups of one enclosure: an element of `GET /admin/v1/backups`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Report {
@@ -32,6 +37,16 @@ pub struct Report {
     pub interval_seconds: Option<u64>,
     /// The Unix time at which its newest backup began.
     pub newest_time: Option<u64>,
+    /// The same in milliseconds.
+    #[serde(default)]
+    pub newest_ms: Option<u64>,
+}
+
+/// The body of `POST /admin/v1/backups`. It holds an age, so that clocks need not agree.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(crate) struct Request {
+    /// Starts a backup unless one began within this time.
+    pub(crate) max_age_ms: Option<u64>,
 }
 
 /// The scheduled metadata backups.
@@ -70,6 +85,40 @@ pub fn withdraw(enclosure: EnclosureId) {
 /// The reports of the enclosures of this process.
 pub(crate) fn local_reports() -> Vec<Report> {
     REPORTS.lock().values().copied().collect()
+}
+
+/// The time, in milliseconds of Unix time, since which a backup must have begun.
+pub fn requested() -> watch::Receiver<u64> {
+    REQUESTED_MS.subscribe()
+}
+
+/// Passes a request to the enclosures of this process. Returns the age of their newest backup.
+pub(crate) fn request_locally(request: Request) -> Option<u64> {
+    let now_ms = Env::real().clock.wall_ms();
+    let newest = local_reports().into_iter().filter_map(|one| one.newest_ms);
+    let age_ms = newest.filter_map(|begun| now_ms.checked_sub(begun)).min();
+    if let Some(max) = request
+        .max_age_ms
+        .filter(|max| age_ms.is_none_or(|age| age > *max))
+    {
+        REQUESTED_MS.send_modify(|ms| *ms = now_ms.saturating_sub(max).max(*ms).min(now_ms));
+    }
+    age_ms
+}
+
+/// Passes a request to the enclosures that take backups. Returns the age of the newest backup.
+pub(crate) async fn request(view: &RootView, transport: &Transport, ask: Request) -> Option<u64> {
+    let one = async |id: EnclosureId| {
+        if REPORTS.lock().contains_key(&id.get()) {
+            return request_locally(ask);
+        }
+        let address = &view.topology.enclosures.get(&id)?.admin_address;
+        let client = AdminClient::peer(address, transport, false).ok()?;
+        let asked = tokio::time::timeout(REPORT_TIMEOUT, client.post("backups", &ask));
+        asked.await.ok()?.ok()?
+    };
+    let ages = futures::future::join_all(chosen(view).into_iter().map(&one)).await;
+    ages.into_iter().flatten().min()
 }
 
 /// Collects reports from the enclosures that take backups; `None` if none responds.
@@ -168,6 +217,7 @@ mod tests {
                 enclosure,
                 interval_seconds: Some(600),
                 newest_time,
+                newest_ms: None,
             })
         };
         assert_eq!(summarize(&[None, None], 1000), None);

@@ -14,7 +14,7 @@ use enfilade_placement::DriveId;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-pub use self::buckets::{bucket_settings, extents, import, replication, survey};
+pub use self::buckets::{bucket_settings, extents, import, nas, replication, survey};
 pub use self::cluster::roles::{MetaDevice, RoleLevel, Upgrade};
 pub use self::cluster::{directory, doctor, inline, jobs, join, keyring, recovery};
 pub use self::hardware::classes;

@@ -12,6 +12,7 @@ pub mod identity;
 mod keyring;
 mod memory;
 pub mod metadata;
+mod nas;
 pub mod remote;
 pub mod render;
 mod share;
@@ -126,6 +127,9 @@ pub enum Command {
     /// Manages the remote buckets and webhooks of replication, import and notifications.
     #[command(subcommand)]
     Remote(remote::RemoteCommand),
+    /// Keeps files on local disks, and their cold data in a bucket.
+    #[command(subcommand)]
+    Nas(nas::NasCommand),
     /// Shares a bucket over SMB or NFS.
     #[command(subcommand)]
     Share(share::command::ShareCommand),
@@ -186,6 +190,7 @@ pub fn run(command: Command) -> Running {
             Command::Replication(command) => replication::run(command).await,
             Command::Tier(command) => tier::run(command).await,
             Command::Remote(command) => remote::run(&command).await,
+            Command::Nas(command) => nas::run(command).await,
             Command::Share(command) => share::command::run(command).await,
             Command::User(command) => identity::user::run(command).await,
             Command::Group(command) => identity::group::run(command).await,

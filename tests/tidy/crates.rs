@@ -13,13 +13,15 @@ use super::{Finding, licence, root};
 /// placement, crypto and query <- cluster/core <- storage-node <- gateway <- enfilade,
 /// cluster/core <- cluster <- enfilade, iam <- gateway,
 /// gateway <- src/host <- src/admin <- src/cli <- enfilade,
-/// net <- crypto <- remote <- gateway, and query <- formats <- gateway; nothing depends on chaos.
+/// net <- crypto <- remote <- gateway, and query <- formats <- gateway,
+/// remote <- nas <- src/cli; nothing depends on chaos.
 const ARROWS: &[(&str, &[&str])] = &[
     ("placement", &[]),
     ("net", &[]),
     ("crypto", &["net"]),
     ("iam", &[]),
     ("remote", &["net", "crypto"]),
+    ("nas", &["remote"]),
     ("query", &[]),
     ("formats", &["query"]),
     ("cluster/core", &["placement", "net", "crypto", "query"]),
@@ -88,6 +90,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             "crypto",
             "iam",
             "remote",
+            "nas",
             "cluster/core",
             "gateway",
             "src/host",
@@ -144,7 +147,8 @@ const ARROWS: &[(&str, &[&str])] = &[
 ];
 
 /// Crates that a folder must do without, because their work is another folder's.
-const FOREIGN: [(&str, &[&str]); 6] = [
+const FOREIGN: [(&str, &[&str]); 7] = [
+    ("nas", &["openraft", "rocksdb", "s3s"]),
     ("cluster/core", &["anyhow", "openraft", "rocksdb", "s3s"]),
     ("query", &["anyhow", "parquet", "s3s", "tokio"]),
     (

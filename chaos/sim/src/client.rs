@@ -293,7 +293,17 @@ impl Admin {
         path: impl Display,
         body: Vec<u8>,
     ) -> Result<Bytes> {
-        let login = BASE64.encode(format!("{USER}:{PASSWORD}"));
+        self.send_as((USER, PASSWORD), method, path, body).await
+    }
+
+    pub(crate) async fn send_as(
+        self,
+        (user, password): (&str, &str),
+        method: &'static str,
+        path: impl Display,
+        body: Vec<u8>,
+    ) -> Result<Bytes> {
+        let login = BASE64.encode(format!("{user}:{password}"));
         let request = request(method, format_args!("admin/v1/{path}"))
             .header("host", self.0.port(ADMIN_PORT))
             .header("authorization", format_args!("Basic {login}"))

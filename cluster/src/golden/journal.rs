@@ -69,6 +69,7 @@ fn the_move_journal_keeps_its_encoding() {
     lines.add("volumes-frame", &Frame::Volumes(volumes.clone()));
     lines.add("adopt-volumes", &RootCommand::AdoptVolumes(volumes));
     lines.add("queue", &Queue::Moves);
+    lines.add("changes-queue", &Queue::Changes(306));
     let row = JournalRow {
         incarnation,
         of_records: Incarnation::new(1),

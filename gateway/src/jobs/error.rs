@@ -79,6 +79,7 @@ impl From<StoreError> for JobError {
             StoreError::Read(error) => error.into(),
             // One version whose key is unusable must not hold up the others.
             StoreError::Kms(KmsError::NoSuchKey(_) | KmsError::Corrupt)
+            | StoreError::Attached(_)
             | StoreError::Damaged(_) => Self::Failed(error.to_string()),
             StoreError::Kms(KmsError::Unavailable(_))
             | StoreError::Blocked(_)

@@ -179,7 +179,7 @@ impl JobSpec {
     /// How the job divides into tasks; `None` if gateways do not run it.
     pub(super) const fn shape(&self) -> Option<Shape> {
         Some(match self {
-            Self::Queue(Queue::Moves) => return None,
+            Self::Queue(Queue::Moves | Queue::Changes(_)) => return None,
             Self::Queue(queue) => Shape::Drain(*queue),
             Self::Move { .. }
             | Self::Rules { .. }
@@ -264,6 +264,7 @@ impl JobSpec {
             Self::Queue(Queue::ExtractionRetries) => (14, 0),
             Self::Safeguards => (16, 0),
             Self::Repack { tier } => (17, tier.0),
+            Self::Queue(Queue::Changes(_)) => (18, 0),
             _ => return None,
         };
         // Remote ids are random, so 56 of their bits tell them apart.
@@ -299,6 +300,7 @@ impl JobSpec {
             Self::Queue(Queue::Placement) => "placement",
             Self::Queue(Queue::Recalls) => "recalls",
             Self::Queue(Queue::Moves) => "journal",
+            Self::Queue(Queue::Changes(_)) => "changes",
             Self::Queue(Queue::Manifests(_)) => "manifests",
             Self::Queue(Queue::Garbage(_)) => "garbage",
             Self::Queue(Queue::Replication(_)) => "replication",

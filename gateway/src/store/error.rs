@@ -27,6 +27,9 @@ pub(crate) enum StoreError {
     BucketReplaced,
     #[error("{0}")]
     QuotaExceeded(String),
+    /// Only the bucket's NAS volume may do this.
+    #[error("{0}")]
+    Attached(&'static str),
     /// Nothing has changed, and another attempt may succeed.
     #[error("{0}")]
     Unavailable(String),

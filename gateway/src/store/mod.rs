@@ -10,6 +10,7 @@ mod error;
 pub(crate) mod event;
 pub mod identity;
 pub mod kms;
+pub mod nas;
 pub(crate) mod object_io;
 mod outbox;
 pub(crate) mod owner;

@@ -19,7 +19,7 @@ use super::rules::notification::Subscriptions;
 use super::rules::tiering::Policy;
 use super::text::tags::Tags;
 use super::tier::lift::lifts;
-use super::{Store, StoreResult, Write};
+use super::{Store, StoreResult, Write, nas};
 
 /// The source of a change.
 #[derive(Clone, Copy)]
@@ -82,7 +82,8 @@ pub(crate) enum Change<'a> {
 /// The messages of a write to `bucket`, which has the current settings.
 ///
 /// # Errors
-/// When the replication rules do not parse, because the write would not be replicated.
+/// When the replication rules do not parse, because the write would not be replicated, or when
+/// only the bucket's NAS volume may make the change.
 pub(super) fn messages(
     store: &Store,
     bucket: &Bucket,
@@ -103,6 +104,7 @@ pub(super) fn messages(
     };
     if !is_plain || store.is_configured(bucket) {
         outbox.add(write.change)?;
+        outbox.messages.extend(nas::admit(store, bucket, write)?);
     }
     Ok(outbox.messages)
 }

@@ -16,6 +16,7 @@ use enfilade_placement::{BucketId, Stamp};
 use parking_lot::Mutex;
 
 use crate::jobs::{self, DynHandler, Handler, JobError, JobSpec, TaskContext};
+use crate::store::nas;
 use crate::store::rules::day;
 use crate::store::rules::lifecycle::action::Calendar;
 use crate::store::rules::lifecycle::{Destination, KIND, Lifecycle};
@@ -170,6 +171,10 @@ impl Pass<'_> {
         position: Position,
     ) -> Result<bool, JobError> {
         let (task, record, at_ms) = (self.task, &version.record, self.now_ms());
+        if nas::is_attached(&task.store().view.documents(), bucket.id) {
+            task.skip("in the bucket of a NAS volume, so not expired");
+            return Ok(true);
+        }
         if self.has_lost_successor(bucket, version).await? {
             task.skip("a recovery lost the time at which the version became noncurrent");
             return Ok(true);

@@ -12,8 +12,8 @@ use crate::jobs::{add_tier, split};
 use crate::support::client::{Call, Client, call};
 use crate::support::cluster::Cluster;
 
-const PAST: &str = "<Expiration><Date>2020-01-01T00:00:00Z</Date></Expiration>";
-const NONCURRENT: &str =
+pub(crate) const PAST: &str = "<Expiration><Date>2020-01-01T00:00:00Z</Date></Expiration>";
+pub(crate) const NONCURRENT: &str =
     "<NoncurrentVersionExpiration><NoncurrentDays>1</NoncurrentDays></NoncurrentVersionExpiration>";
 
 fn id() -> JobId {
@@ -21,7 +21,7 @@ fn id() -> JobId {
 }
 
 /// A configuration with one enabled rule per filter and actions.
-fn rules(rules: &[(&str, &str)]) -> Call {
+pub(crate) fn rules(rules: &[(&str, &str)]) -> Call {
     let rule = |(filter, actions): &(&str, &str)| {
         format!("<Rule><Filter>{filter}</Filter><Status>Enabled</Status>{actions}</Rule>")
     };
@@ -30,13 +30,13 @@ fn rules(rules: &[(&str, &str)]) -> Call {
     call("PUT", "/bucket").query("lifecycle", "").body(xml)
 }
 
-async fn shorten_day(cluster: &Cluster) {
+pub(crate) async fn shorten_day(cluster: &Cluster) {
     let edits = vec![jobs::set_day(Duration::from_secs(1)).unwrap()];
     let expected = None;
     (cluster.apply(RootCommand::EditDocuments { edits, expected })).await;
 }
 
-async fn versioned(cluster: &Cluster) -> Client {
+pub(crate) async fn versioned(cluster: &Cluster) -> Client {
     let client = cluster.bucket("bucket").await;
     let xml = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
     let enable = call("PUT", "/bucket").query("versioning", "").body(xml);
@@ -44,13 +44,13 @@ async fn versioned(cluster: &Cluster) -> Client {
     client
 }
 
-async fn listed(client: &Client, resource: &str, element: &str) -> Vec<String> {
+pub(crate) async fn listed(client: &Client, resource: &str, element: &str) -> Vec<String> {
     let list = call("GET", "/bucket").query(resource, "");
     client.send(list).await.expect(200).elements(element)
 }
 
 /// Runs the job until every partition has completed a pass.
-async fn pass(cluster: &Cluster) -> JobReport {
+pub(crate) async fn pass(cluster: &Cluster) -> JobReport {
     cluster.run_jobs();
     let is_done = |job: &JobReport| job.tasks.iter().all(|task| task.state == "done");
     cluster.job_until(id(), is_done).await

@@ -20,6 +20,7 @@ mod lifecycle;
 mod listing;
 mod lock;
 mod multipart;
+mod nas;
 mod notifications;
 mod objects;
 mod outcomes;

@@ -53,6 +53,7 @@ const SECTIONS: [Section; 7] = [
         "Buckets",
         &[
             buckets::catalog::routes,
+            buckets::nas::routes,
             buckets::replication::routes,
             buckets::search::routes,
         ],

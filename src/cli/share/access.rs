@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
-const USER_PREFIX: &str = "share-";
+pub(super) const USER_PREFIX: &str = "share-";
 
 /// The credentials of a share.
 #[derive(Clone, Serialize, Deserialize)]
@@ -22,7 +22,11 @@ pub(crate) struct Key {
 }
 
 /// Returns `kept` if it still exists in `account`, or else the key of a new user without rights.
-pub(crate) async fn key(client: &AdminClient, account: &str, kept: Option<Key>) -> Result<Key> {
+pub(crate) async fn key(
+    client: &AdminClient,
+    (account, prefix): (&str, &str),
+    kept: Option<Key>,
+) -> Result<Key> {
     let users: Vec<User> = client.get("users").await?;
     let exists = |key: &Key| {
         let mut users = users.iter().filter(|user| user.account == account);
@@ -32,7 +36,7 @@ pub(crate) async fn key(client: &AdminClient, account: &str, kept: Option<Key>) 
         return Ok(key);
     }
     let user = AddUser {
-        name: format!("{USER_PREFIX}{:016x}", Env::real().random.next_u64()),
+        name: format!("{prefix}{:016x}", Env::real().random.next_u64()),
         account: Some(account.to_owned()),
         ..AddUser::default()
     };
@@ -51,7 +55,7 @@ pub(crate) async fn grant(
     bucket: &str,
     writable: bool,
 ) -> Result<()> {
-    let name = policy_name(bucket, writable);
+    let name = policy_name(USER_PREFIX, bucket, writable);
     let policy = AddPolicy {
         name: name.clone(),
         document: policy(bucket, writable).to_string(),
@@ -65,7 +69,7 @@ pub(crate) async fn grant(
     };
     change(&name, "attach").await?;
     // The check follows the attachment, so that two shares that start together cannot both pass.
-    let writers = users(client, &policy_name(bucket, true)).await?;
+    let writers = users(client, &policy_name(USER_PREFIX, bucket, true)).await?;
     if let Some(other) = writers.iter().find(|other| writable && *other != user) {
         change(&name, "detach").await?;
         bail!(
@@ -74,7 +78,7 @@ pub(crate) async fn grant(
              the other share and run `enfilade user remove {other}`"
         );
     }
-    let opposite = policy_name(bucket, !writable);
+    let opposite = policy_name(USER_PREFIX, bucket, !writable);
     if users(client, &opposite).await?.iter().any(|u| u == user) {
         change(&opposite, "detach").await?;
     }
@@ -83,7 +87,7 @@ pub(crate) async fn grant(
 
 /// Removes the users and policies of all shares of a bucket, and returns the users' names.
 pub(crate) async fn revoke(client: &AdminClient, bucket: &str) -> Result<Vec<String>> {
-    let names = [false, true].map(|writable| policy_name(bucket, writable));
+    let names = [false, true].map(|writable| policy_name(USER_PREFIX, bucket, writable));
     let policies: Vec<Policy> = client.get("policies").await?;
     let mut removed = Vec::new();
     for policy in policies.iter().filter(|p| names.contains(&p.name)) {
@@ -114,10 +118,10 @@ fn share_users(policy: &Policy) -> impl Iterator<Item = String> {
 }
 
 /// The hash keeps the names of buckets apart when they are cut to fit a policy name.
-fn policy_name(bucket: &str, writable: bool) -> String {
+pub(crate) fn policy_name(prefix: &str, bucket: &str, writable: bool) -> String {
     let mode = if writable { "rw" } else { "ro" };
     let hash = hex::encode(&Sha256::digest(bucket)[..8]);
-    format!("share-{mode}-{bucket:.36}-{hash}")
+    format!("{prefix}{mode}-{bucket:.36}-{hash}")
 }
 
 /// Allows access to objects only: no old versions, locks, ACLs or bucket settings.
@@ -132,6 +136,11 @@ fn policy(bucket: &str, writable: bool) -> Value {
             "s3:ListBucketMultipartUploads",
         ]);
     }
+    allow(bucket, &actions)
+}
+
+/// A policy that allows actions on one bucket and its objects.
+pub(crate) fn allow(bucket: &str, actions: &[&str]) -> Value {
     let arn = format!("arn:aws:s3:::{bucket}");
     let resources = [format!("{arn}/*"), arn];
     json!({

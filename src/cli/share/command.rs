@@ -15,14 +15,17 @@ use serde_json::json;
 
 use crate::AdminArgs;
 use crate::commands::{client, print, say};
-use crate::share::{self, Protocol, Share, access, smb, systemd};
+use crate::nas::mount::Policy;
+use crate::nas::setup::{Setup, key_of};
+use crate::share::access::{self, Key};
+use crate::share::{self, Protocol, Share, smb, systemd, volume};
 
 /// Subcommands of `share`.
 #[derive(Debug, Subcommand)]
 pub enum ShareCommand {
-    /// Serves a bucket over SMB, with Samba and s3fs, until it is stopped.
+    /// Serves a bucket over SMB, with Samba, until it is stopped.
     Smb(SmbArgs),
-    /// Serves a bucket over NFSv3, with rclone, until it is stopped.
+    /// Serves a bucket over NFS until it is stopped: with NFS-Ganesha for --nas, or else rclone.
     Nfs(NfsArgs),
     /// Serves a share that was set up before; needs no administrator credentials.
     Run {
@@ -53,17 +56,22 @@ struct ShareArgs {
     /// URL of an S3 gateway [default: that of the process at --admin].
     #[arg(long, value_name = "URL", value_parser = gateway_url)]
     s3: Option<String>,
-    /// Folder for the share's credentials and cache [default: under ~/.local/state/enfilade].
+    /// Folder for the share's credentials, and its cache or volume [default: under ~/.local/state/enfilade].
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
     /// Writes a systemd unit into this folder instead of serving.
     #[arg(long, value_name = "DIR", num_args = 0..=1, default_missing_value = UNITS)]
     systemd: Option<PathBuf>,
+    /// Serves a NAS volume in --dir: a real file system, whose cold data is in the bucket.
+    #[arg(long)]
+    nas: bool,
+    #[command(flatten)]
+    policy: Policy,
     #[command(flatten)]
     admin: AdminArgs,
 }
 
-const UNITS: &str = "/etc/systemd/system";
+pub(crate) const UNITS: &str = "/etc/systemd/system";
 
 /// Flags of `share smb`.
 #[derive(Debug, Args)]
@@ -86,7 +94,7 @@ pub struct SmbArgs {
 pub struct NfsArgs {
     #[command(flatten)]
     share: ShareArgs,
-    /// Accepts writes. They are acknowledged before they are durable; see docs/guides/nas.md.
+    /// Accepts writes. Without --nas they are acknowledged before they are durable; see docs/guides/nas.md.
     #[arg(long)]
     writable: bool,
 }
@@ -112,7 +120,10 @@ pub(crate) async fn run(command: ShareCommand) -> Result<()> {
         }
         ShareCommand::Remove { bucket, admin } => {
             let users = access::revoke(&client(&admin)?, &bucket).await?;
-            ensure!(!users.is_empty(), "bucket {bucket} has no shares");
+            ensure!(
+                !users.is_empty(),
+                "bucket {bucket} has no shares. For those with --nas, see `enfilade nas list {bucket}`"
+            );
             print(&admin, &json!({"bucket": bucket, "users": users}), || {
                 format!("revoked the shares of {bucket}: {}\n", users.join(", "))
             })
@@ -126,26 +137,36 @@ async fn set_up(
     writable: bool,
     (smb_user, password): (String, Option<String>),
 ) -> Result<()> {
-    protocol.check_programs()?;
+    ensure!(
+        args.nas || args.policy == Policy::default(),
+        "the flags of a NAS volume need --nas"
+    );
+    args.policy.settings()?;
+    protocol.check_programs(args.nas)?;
     let (client, bucket) = (client(&args.admin)?, &args.bucket);
-    let found: BucketAccess = client.get(&format!("buckets/{bucket}/access")).await?;
-    let s3 = match &args.s3 {
-        Some(url) => url.clone(),
-        None => own_gateway(&client, &found)?,
-    };
+    // Only a writable volume creates its bucket.
+    if !(args.nas && writable) {
+        client
+            .get::<BucketAccess>(&format!("buckets/{bucket}/access"))
+            .await?;
+    }
     let folder = match &args.dir {
         Some(folder) => folder.clone(),
-        None => share::default_folder(protocol, bucket)?,
+        None if args.nas => share::default_folder("nas", bucket)?,
+        None => share::default_folder(protocol.name(), bucket)?,
     };
     let (folder, _lock) = share::lock_folder(&folder)?;
     let kept = Share::load(&folder)?;
-    // The cache may hold writes to that bucket.
+    // The cache may hold writes to that bucket. A volume serves either protocol.
+    let is_same =
+        |kept: &Share| kept.nas.is_some() == args.nas && (args.nas || kept.protocol == protocol);
     ensure!(
-        (kept.iter()).all(|kept| kept.bucket == *bucket && kept.protocol == protocol),
+        (kept.iter()).all(|kept| kept.bucket == *bucket && is_same(kept)),
         "{} belongs to another share: choose another folder with --dir",
         folder.display()
     );
     let ca_cert = client.ca_file().map(std::path::absolute).transpose();
+    let (s3, key) = identify(&client, &args, (&folder, kept), writable).await?;
     let share = Share {
         protocol,
         bucket: bucket.clone(),
@@ -153,11 +174,14 @@ async fn set_up(
         writable,
         s3,
         ca_cert: ca_cert.context("cannot resolve the path of --ca-cert")?,
-        key: access::key(&client, &found.account, kept.map(|kept| kept.key)).await?,
+        key,
         smb_user,
+        nas: args.nas.then(|| args.policy.clone()),
     };
     share.save(&folder)?;
-    access::grant(&client, &share.key.user, bucket, writable).await?;
+    if !args.nas {
+        access::grant(&client, &share.key.user, bucket, writable).await?;
+    }
     let file = share::password_file(&folder);
     if protocol == Protocol::Smb && (password.is_some() || !file.exists()) {
         let generated = || format!("{:032x}", Env::real().random.next_u128());
@@ -180,8 +204,30 @@ async fn set_up(
     share.serve(&folder, ready).await
 }
 
+/// The gateway and the key of a share. For a NAS volume, this sets the volume up.
+async fn identify(
+    client: &AdminClient,
+    args: &ShareArgs,
+    (folder, kept): (&Path, Option<Share>),
+    writable: bool,
+) -> Result<(String, Key)> {
+    let (bucket, s3) = (args.bucket.as_str(), args.s3.as_deref());
+    if args.nas {
+        let (setup, backing) = (Setup { client, bucket, s3 }, folder.join(volume::BACKING));
+        let config = setup.init(&backing, !writable).await?;
+        return Ok((config.s3.clone(), key_of(&config)));
+    }
+    let found: BucketAccess = client.get(&format!("buckets/{bucket}/access")).await?;
+    let s3 = s3.map_or_else(|| own_gateway(client, &found), |url| Ok(url.to_owned()))?;
+    let owner = (found.account.as_str(), access::USER_PREFIX);
+    Ok((
+        s3,
+        access::key(client, owner, kept.map(|kept| kept.key)).await?,
+    ))
+}
+
 /// The gateway in the process that `client` talks to, under the same host name.
-fn own_gateway(client: &AdminClient, found: &BucketAccess) -> Result<String> {
+pub(crate) fn own_gateway(client: &AdminClient, found: &BucketAccess) -> Result<String> {
     let address = found
         .s3
         .context("the process at --admin runs no gateway: name one with --s3 URL")?;
@@ -223,6 +269,9 @@ fn banner(share: &Share, folder: &Path) -> String {
             share.smb_user,
             quote(share::password_file(folder))
         ),
+        Protocol::Nfs if share.nas.is_some() => {
+            format!("  mount -t nfs4 -o port={port} {ip}:/ DIR\n")
+        }
         Protocol::Nfs => {
             format!("  mount -t nfs -o vers=3,tcp,nolock,port={port},mountport={port} {ip}:/ DIR\n")
         }
@@ -245,7 +294,7 @@ fn plain_name(text: &str, punctuation: &str) -> Option<String> {
     (starts && text.chars().all(allowed)).then(|| text.to_owned())
 }
 
-fn bucket_name(text: &str) -> Result<String, &'static str> {
+pub(crate) fn bucket_name(text: &str) -> Result<String, &'static str> {
     plain_name(text, ".-").ok_or("expected the name of a bucket, without a prefix")
 }
 
@@ -253,7 +302,7 @@ fn login_name(text: &str) -> Result<String, &'static str> {
     plain_name(text, "._-").ok_or("use letters, digits, dots, hyphens and underscores")
 }
 
-fn gateway_url(text: &str) -> Result<String, &'static str> {
+pub(crate) fn gateway_url(text: &str) -> Result<String, &'static str> {
     let url = text.trim_end_matches('/');
     let host = url.strip_prefix("http://").or(url.strip_prefix("https://"));
     let plain = |c: char| c.is_ascii_alphanumeric() || ".-_:[]".contains(c);

@@ -1,14 +1,16 @@
 //! Shares a bucket over SMB or NFS by configuring and supervising existing servers.
 //!
-//! A share's folder holds its description, with its credentials, and its cache. Serving needs only
-//! that folder, so a systemd unit runs without administrator credentials.
+//! A share's folder holds its description, with its credentials, and its cache or its NAS volume.
+//! Serving needs only that folder, so a systemd unit runs without administrator credentials.
 
 pub(crate) mod access;
 pub(crate) mod command;
+mod ganesha;
 mod nfs;
 mod programs;
 pub(crate) mod smb;
 pub(crate) mod systemd;
+mod volume;
 
 use std::fs::File;
 use std::net::SocketAddr;
@@ -18,6 +20,8 @@ use anyhow::{Context as _, Result, ensure};
 use enfilade_core::file_lock::FileLock;
 use enfilade_host::files::{self, Secrecy};
 use serde::{Deserialize, Serialize};
+
+use crate::nas::mount::Policy;
 
 const DESCRIPTION: &str = "share.json";
 
@@ -38,8 +42,9 @@ impl Protocol {
     }
 
     /// Fails, naming the package to install, if a program that the protocol needs is missing.
-    pub(crate) fn check_programs(self) -> Result<()> {
+    pub(crate) fn check_programs(self, is_volume: bool) -> Result<()> {
         match self {
+            _ if is_volume => volume::check_programs(self),
             Self::Smb => smb::check_programs(),
             Self::Nfs => nfs::check_programs(),
         }
@@ -59,6 +64,9 @@ pub(crate) struct Share {
     pub(crate) key: access::Key,
     /// The name with which SMB clients log in.
     pub(crate) smb_user: String,
+    /// The policy of its NAS volume, if it has one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) nas: Option<Policy>,
 }
 
 impl Share {
@@ -82,11 +90,25 @@ impl Share {
         folder: &Path,
         ready: impl FnOnce() -> Result<()>,
     ) -> Result<()> {
-        self.protocol.check_programs()?;
+        self.protocol.check_programs(self.nas.is_some())?;
         std::net::TcpListener::bind(self.listen).with_context(|| {
             let listen = self.listen;
             format!("cannot listen on {listen}; choose another address with --listen")
         })?;
+        if self.protocol == Protocol::Nfs && !self.listen.ip().is_loopback() {
+            tracing::warn!(
+                address = %self.listen,
+                "NFS has no authentication: every host that reaches this address can use the share"
+            );
+        }
+        if let Some(policy) = &self.nas {
+            return volume::serve((self, policy), folder, ready).await;
+        }
+        tracing::warn!(
+            "without --nas, a file that is overwritten over S3 during a read can be read as a mix \
+             of two versions, and a power cut can lose NFS writes that were committed; see \
+             docs/guides/nas.md"
+        );
         match self.protocol {
             Protocol::Smb => smb::serve(self, folder, ready).await,
             Protocol::Nfs => nfs::serve(self, folder, ready).await,
@@ -100,13 +122,13 @@ pub(crate) fn password_file(folder: &Path) -> PathBuf {
 }
 
 /// The folder of a share unless `--dir` names one.
-pub(crate) fn default_folder(protocol: Protocol, bucket: &str) -> Result<PathBuf> {
+pub(crate) fn default_folder(kind: &str, bucket: &str) -> Result<PathBuf> {
     let variable = |name| std::env::var_os(name).filter(|value| !value.is_empty());
     let state = variable("XDG_STATE_HOME")
         .map(PathBuf::from)
         .or_else(|| variable("HOME").map(|home| Path::new(&home).join(".local/state")))
         .context("cannot choose the share's folder, because HOME is not set: pass --dir")?;
-    Ok(state.join(format!("enfilade/shares/{}-{bucket}", protocol.name())))
+    Ok(state.join(format!("enfilade/shares/{kind}-{bucket}")))
 }
 
 /// Creates and locks a share's folder, and returns its absolute path with the lock.

@@ -30,12 +30,6 @@ pub(super) async fn serve(
     folder: &Path,
     ready: impl FnOnce() -> Result<()>,
 ) -> Result<()> {
-    if !share.listen.ip().is_loopback() {
-        tracing::warn!(
-            address = %share.listen,
-            "NFS has no authentication: every host that reaches this address can use the share"
-        );
-    }
     let mut servers = Servers::new()?;
     let served = async {
         let listens = async || programs::listens(share.listen).await;

@@ -1,5 +1,5 @@
-//! SMB by a private Samba instance that serves an s3fs mount. It shares no state with a Samba
-//! that the machine may already run.
+//! SMB by a private Samba instance that serves an s3fs mount or a NAS volume. It shares no state
+//! with a Samba that the machine may already run.
 
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
@@ -30,6 +30,34 @@ pub(super) fn check_programs() -> Result<()> {
     fusermount().map(drop)
 }
 
+/// Checks for what a NAS volume needs: the modules that keep named streams and Windows ACLs.
+pub(super) fn check_samba_with_modules() -> Result<()> {
+    samba("pdbedit")?;
+    let build = samba("smbd")?.as_std_mut().arg("--build-options").output();
+    let build = String::from_utf8_lossy(&build.context("cannot run smbd")?.stdout).into_owned();
+    let modules = build
+        .lines()
+        .find_map(|line| line.trim().strip_prefix("MODULESDIR: "));
+    ensure!(
+        modules.is_none_or(|folder| Path::new(folder).join("vfs/streams_xattr.so").exists()),
+        "cannot run the share: Samba lacks streams_xattr. Install the package samba-vfs-modules"
+    );
+    Ok(())
+}
+
+/// Configures Samba, and returns the command that starts it.
+pub(super) async fn server(
+    share: &Share,
+    folder: &Path,
+    runtime: &RuntimeFolder,
+) -> Result<Command> {
+    let mut smbd = samba("smbd")?;
+    smbd.args(["--foreground", "--no-process-group", "--debug-stdout"]);
+    smbd.arg("--configfile")
+        .arg(configure(share, folder, &runtime.0).await?);
+    Ok(smbd)
+}
+
 pub(super) async fn serve(
     share: &Share,
     folder: &Path,
@@ -41,14 +69,11 @@ pub(super) async fn serve(
     files::make_folder(&mount)?;
     files::make_folder(&folder.join("cache"))?;
     let runtime = RuntimeFolder::create()?;
-    let config = configure(share, folder, &runtime.0).await?;
+    let smbd = server(share, folder, &runtime).await?;
     let mut servers = Servers::new()?;
     let served = async {
         let mounted = async || is_mounted(&mount).await;
         servers.start("s3fs", s3fs(share, folder)?, mounted).await?;
-        let mut smbd = samba("smbd")?;
-        smbd.args(["--foreground", "--no-process-group", "--debug-stdout"]);
-        smbd.arg("--configfile").arg(config);
         let listens = async || programs::listens(share.listen).await;
         servers.start("smbd", smbd, listens).await?;
         ready()?;
@@ -59,12 +84,12 @@ pub(super) async fn serve(
     served.and(unmount(&mount).await)
 }
 
-/// Samba's databases and sockets. A socket's path is limited to 108 bytes, so they cannot be in
+/// A server's databases and sockets. A socket's path is limited to 108 bytes, so they cannot be in
 /// the share's folder.
-struct RuntimeFolder(PathBuf);
+pub(super) struct RuntimeFolder(pub(super) PathBuf);
 
 impl RuntimeFolder {
-    fn create() -> Result<Self> {
+    pub(super) fn create() -> Result<Self> {
         let path = format!("/tmp/enfilade-smb-{:016x}", Env::real().random.next_u64());
         let created = std::fs::DirBuilder::new().mode(0o700).create(&path);
         created.with_context(|| format!("cannot create {path}"))?;
@@ -113,6 +138,15 @@ async fn configure(share: &Share, folder: &Path, runtime: &Path) -> Result<PathB
 }
 
 /// Without oplocks and leases, clients cannot defer a close, which is when s3fs uploads.
+const S3FS_OPTIONS: &str = "oplocks = no
+level2 oplocks = no
+posix locking = no
+ea support = no
+store dos attributes = no
+";
+
+const VOLUME_OPTIONS: &str = "vfs objects = streams_xattr acl_xattr\n";
+
 fn config(share: &Share, folder: &Path, runtime: &Path) -> String {
     let (folder, runtime, bucket) = (folder.display(), runtime.display(), &share.bucket);
     let (ip, port) = (share.listen.ip(), share.listen.port());
@@ -124,6 +158,10 @@ fn config(share: &Share, folder: &Path, runtime: &Path) -> String {
         }
     };
     let (name, writable) = (share_name(bucket), share.writable);
+    let (leases, options) = match share.nas {
+        Some(_) => ("yes", VOLUME_OPTIONS),
+        None => ("no", S3FS_OPTIONS),
+    };
     format!(
         "# Written by `enfilade share` at every start.
 [global]
@@ -143,18 +181,13 @@ log file = {folder}/samba.log
 load printers = no
 disable spoolss = yes
 usershare path =
-smb2 leases = no
+smb2 leases = {leases}
 
 [{name}]
 path = {folder}/mount
 writable = {writable}
 strict sync = yes
-oplocks = no
-level2 oplocks = no
-posix locking = no
-ea support = no
-store dos attributes = no
-map archive = no
+{options}map archive = no
 wide links = no
 "
     )

@@ -41,7 +41,7 @@ WantedBy=multi-user.target
 }
 
 /// Quotes one word. The colon before the command turns off the expansion of variables.
-fn quote(word: &str) -> String {
+pub(crate) fn quote(word: &str) -> String {
     let escape = |c: char| match c {
         '%' => "%%".to_owned(),
         '"' | '\\' => format!("\\{c}"),

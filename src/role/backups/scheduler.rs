@@ -118,7 +118,7 @@ impl Worker {
         let (clock, stop) = (Arc::clone(&self.env.clock), self.stop.clone());
         self.not_before = clock.now() + START_DELAY;
         let period = self.config.interval.0.unwrap_or(SCAN_PERIOD);
-        let mut pause = START_DELAY;
+        let (mut pause, mut requests) = (START_DELAY, summary::requested());
         loop {
             let round = env::spawn_blocking(move || {
                 self.round();
@@ -134,6 +134,7 @@ impl Worker {
             tokio::select! {
                 () = stop.cancelled() => break,
                 () = clock.sleep(pause) => pause = period.min(SCAN_PERIOD),
+                _ = requests.changed() => {}
             }
         }
     }
@@ -147,12 +148,17 @@ impl Worker {
         let stores: Vec<Store> = working.filter_map(Store::open).collect();
         let backups = self.report(&stores, &view);
         let clock = Arc::clone(&self.env.clock);
-        let Some(interval) = self.interval(&view) else {
+        let requested_ms = *summary::requested().borrow();
+        // A request is served even if the schedule is off.
+        let unscheduled = (requested_ms > 0 && !view.is_recovering()).then_some(Duration::MAX);
+        let Some(interval) = self.interval(&view).or(unscheduled) else {
             return;
         };
         let is_recent = |backup: &Backup| {
-            let age = clock.wall_ms().checked_sub(backup.manifest.begun_ms);
+            let now_ms = clock.wall_ms();
+            let age = now_ms.checked_sub(backup.manifest.begun_ms);
             backup.manifest.incarnation == identity.incarnation
+                && (backup.manifest.begun_ms >= requested_ms || requested_ms > now_ms)
                 && age.is_some_and(|age| Duration::from_millis(age) < interval)
         };
         if clock.now() < self.not_before
@@ -200,8 +206,24 @@ impl Worker {
             enclosure: identity.enclosure.get(),
             interval_seconds: self.interval(view).map(|interval| interval.as_secs()),
             newest_time: backups.first().map(|one| one.manifest.begun_ms / 1000),
+            newest_ms: backups.first().map(|one| one.manifest.begun_ms),
         });
         backups
+    }
+
+    /// The newest backup, if a request brought it early. The next one replaces it, so that requests
+    /// do not push out the history that the schedule keeps.
+    fn superseded<'a>(&self, backups: &'a [Backup]) -> Option<&'a Backup> {
+        let ([newest, former, ..], Some(interval)) = (backups, self.config.interval.0) else {
+            return None;
+        };
+        let gap = newest
+            .manifest
+            .begun_ms
+            .saturating_sub(former.manifest.begun_ms);
+        let is_early = newest.manifest.incarnation == former.manifest.incarnation
+            && Duration::from_millis(gap) < interval;
+        (is_early && *summary::requested().borrow() > 0).then_some(newest)
     }
 
     /// Writes a backup to the drive with the most space, and then rotates the older ones.
@@ -228,7 +250,13 @@ impl Worker {
             Ok(Some(new)) => {
                 let folder = new.folder.canonicalize().unwrap_or_default();
                 tracing::debug!(%drive, folder = %folder.display(), "metadata backup completed");
-                if let Err(error) = catalog::rotate(&folders(stores), &new, retention) {
+                let superseded = self
+                    .superseded(older)
+                    .filter(|one| !retention.protects(one));
+                let removed = superseded.map_or(Ok(()), |one| catalog::discard(&one.folder));
+                if let Err(error) =
+                    removed.and_then(|()| catalog::rotate(&folders(stores), &new, retention))
+                {
                     let error = format!("{error:#}");
                     tracing::warn!(error, "failed to remove an old metadata backup");
                 }

@@ -29,6 +29,7 @@ impl Scenario {
             self.cancel_job().await?;
         }
         self.drill_transfers().await?;
+        self.drill_nas().await?;
         if self.plan.has(Item::Failover) {
             self.fail_over().await?;
         }

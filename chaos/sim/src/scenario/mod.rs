@@ -4,6 +4,7 @@ mod audit;
 mod drills;
 mod faults;
 mod model;
+mod nas;
 mod operator;
 mod recovery;
 mod settle;

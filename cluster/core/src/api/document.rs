@@ -14,6 +14,10 @@ use super::encoding::{bytes_field, optional_bytes};
 /// The kind of a bucket's object lock configuration. While it exists, versioning stays enabled.
 pub const OBJECT_LOCK: &str = "object-lock";
 
+/// The kind of the document of a bucket that holds the files of a NAS volume. While it exists,
+/// versioning stays enabled. Requires level 3.
+pub const NAS_ATTACHMENT: &str = "nas-attachment";
+
 /// The kind of the cluster document that exists while data spills to tiers. Garbage then has the
 /// short grace period (PROTOCOLS 20).
 pub const SPACE_SHORTAGE: &str = "space-shortage";

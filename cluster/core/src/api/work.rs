@@ -67,6 +67,8 @@ pub enum Queue {
     /// New locations of versions, for the [move journal](super::journal). Each is the body of an
     /// [`Item::Message`]. Requires level 3.
     Moves,
+    /// Keys that others have changed, for the NAS volume with this id. Requires level 3.
+    Changes(u64),
 }
 
 impl Queue {
@@ -82,7 +84,8 @@ impl Queue {
             | Self::Reencoding
             | Self::Extraction
             | Self::ExtractionRetries
-            | Self::Moves => None,
+            | Self::Moves
+            | Self::Changes(_) => None,
         }
     }
 

@@ -303,7 +303,7 @@ impl Side {
     }
 }
 
-/// `kind (1), remote (8)`; the remote is 0 for a queue without one.
+/// `kind (1), remote or NAS volume (8)`; the latter is 0 for a queue without one.
 fn queue_id(queue: Queue) -> [u8; 9] {
     let mut id = [0; 9];
     id[0] = match queue {
@@ -317,7 +317,12 @@ fn queue_id(queue: Queue) -> [u8; 9] {
         Queue::Extraction => 8,
         Queue::ExtractionRetries => 9,
         Queue::Moves => 20,
+        Queue::Changes(_) => 21,
     };
-    id[1..].copy_from_slice(&queue.remote().map_or(0, |remote| remote.0).to_be_bytes());
+    let reader = match queue {
+        Queue::Changes(volume) => volume,
+        _ => queue.remote().map_or(0, |remote| remote.0),
+    };
+    id[1..].copy_from_slice(&reader.to_be_bytes());
     id
 }

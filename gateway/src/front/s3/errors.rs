@@ -100,6 +100,7 @@ impl From<StoreError> for S3Error {
             StoreError::Read(cause) => read(cause),
             StoreError::Kms(cause) => kms(cause),
             StoreError::BucketDeleted => no_such_bucket(),
+            StoreError::Attached(text) => error(S3ErrorCode::AccessDenied, text),
             StoreError::QuotaExceeded(text) => custom("QuotaExceeded", StatusCode::FORBIDDEN, text),
             StoreError::Blocked(_) | StoreError::BucketReplaced | StoreError::Unavailable(_) => {
                 unavailable(cause.to_string())
@@ -211,7 +212,7 @@ pub(crate) fn root_refusal(cause: RootRefusal) -> S3Error {
             "The configuration changed during the request. Retry the request",
         ),
         RootRefusal::DocumentLimit(_) => invalid_request(cause.to_string()),
-        RootRefusal::ObjectLockNeedsVersioning => {
+        RootRefusal::ObjectLockNeedsVersioning | RootRefusal::Unfit(_) => {
             error(S3ErrorCode::InvalidBucketState, cause.to_string())
         }
         RootRefusal::Recovering => recovering(),

@@ -5,6 +5,7 @@ pub(super) mod catalog;
 mod conversion_estimate;
 pub mod extents;
 mod import;
+pub(super) mod nas;
 pub(super) mod replication;
 pub(super) mod search;
 mod survey;

@@ -72,6 +72,9 @@ pub(in crate::api) fn routes() -> Vec<Route> {
         internal(Method::GET, "/backups", Read, local_backups)
             .about("Lists the scheduled backups on this process's drives.")
             .for_peers(),
+        internal(Method::POST, "/backups", Write, request_backup)
+            .about("Asks for a backup on this process's drives, unless one is recent enough.")
+            .for_peers(),
     ]
 }
 
@@ -190,4 +193,8 @@ async fn local_report(
 
 async fn local_backups() -> Response {
     Json(backups::local_reports()).into_response()
+}
+
+async fn request_backup(Json(request): Json<backups::Request>) -> Response {
+    Json(backups::request_locally(request)).into_response()
 }

@@ -21,8 +21,8 @@ use crate::api::extract::{Cluster, Json, Param, RawBody};
 use crate::keyring::file::KeyFile;
 use crate::model::{
     self, bucket_settings, classes, doctor, extents, foreign, identity, import, inline, jobs, join,
-    keyring, qos, quotas, recovery, remotes, replication, subject, survey, tier_audit, tier_moves,
-    tiering, traffic,
+    keyring, nas, qos, quotas, recovery, remotes, replication, subject, survey, tier_audit,
+    tier_moves, tiering, traffic,
 };
 
 /// The named schemas of the description.
@@ -68,6 +68,7 @@ bodies! {
     model::SplitPartition, model::SplitResponse, model::Status, model::StopEnclosure,
     model::TokenText, model::Tuning, model::Upgrade, model::Volume, qos::PolicyChange,
     qos::TenantName, qos::TenantPolicies, qos::TenantPolicy, quotas::Quota, quotas::SetQuota,
+    nas::NasBackup, nas::NasChanges, nas::NasRequest, nas::NasVolume,
     recovery::FinishRequest, recovery::GonePage, recovery::NewerPage, recovery::NewerRequest,
     recovery::Recovery, remotes::Claim, remotes::ClaimRequest, remotes::RemoteJson,
     remotes::RemoteSettings, remotes::Removal, remotes::RemoveRequest, replication::BackfillRequest,
@@ -176,3 +177,4 @@ macro_rules! signature {
 signature!();
 signature!(A);
 signature!(A, B);
+signature!(A, B, C);

@@ -186,13 +186,14 @@ async fn the_described_permissions_are_enforced() {
     }
     assert_eq!(
         unusual.join(", "),
-        "GET /directory, POST /explain, POST /objects/where, POST /plan/add, POST /plan/drain, \
+        "GET /directory, POST /explain, POST /nas/{name}/backup, POST /nas/{name}/changes, \
+         POST /nas/{name}/detach, POST /objects/where, POST /plan/add, POST /plan/drain, \
          POST /plan/fail, POST /plan/remove, GET /remotes, GET /remotes/{name}, POST /search, \
          GET /token, POST /top/buckets, POST /top/users"
     );
     assert_eq!(
         for_peers.join(" "),
-        "/activity/local/requests /activity/local/top /backups /directory /directory \
+        "/activity/local/requests /activity/local/top /backups /backups /directory /directory \
          /keyring/exchange /local /local/traffic /local/version"
     );
 }

@@ -3,5 +3,6 @@
 pub mod bucket_settings;
 pub mod extents;
 pub mod import;
+pub mod nas;
 pub mod replication;
 pub mod survey;

@@ -5,8 +5,8 @@ use enfilade_placement::BucketId;
 
 use crate::api::command::Versioning;
 use crate::api::document::{
-    BODY_MAX, CLUSTER_RESERVE, Document, DocumentEdit, DocumentKey, NAME_MAX, OBJECT_LOCK, Scope,
-    TOTAL_MAX,
+    BODY_MAX, CLUSTER_RESERVE, Document, DocumentEdit, DocumentKey, NAME_MAX, NAS_ATTACHMENT,
+    OBJECT_LOCK, Scope, TOTAL_MAX,
 };
 use crate::api::root::{Bucket, RootRefusal, RootReply};
 use crate::root::documents::{self, DocumentRow, HISTORY_MAX, size};
@@ -71,10 +71,21 @@ pub(super) fn delete_of_bucket(state: &mut State<'_, '_>, id: BucketId) -> Resul
     Ok(())
 }
 
-/// Whether a bucket has an object lock configuration.
-pub(super) fn has_object_lock(state: &State<'_, '_>, id: BucketId) -> Result<bool, RowsError> {
-    let lock = documents::get(state.rows(), &DocumentKey::bucket(id, OBJECT_LOCK))?;
-    Ok(lock.is_some())
+/// Refuses if a document of the bucket requires versioning.
+pub(super) fn check_may_suspend(state: &State<'_, '_>, id: BucketId) -> Result<(), ApplyError> {
+    for kind in [OBJECT_LOCK, NAS_ATTACHMENT] {
+        if documents::get(state.rows(), &DocumentKey::bucket(id, kind))?.is_some() {
+            return Err(needs_versioning(kind));
+        }
+    }
+    Ok(())
+}
+
+fn needs_versioning(kind: &str) -> ApplyError {
+    match kind {
+        OBJECT_LOCK => RootRefusal::ObjectLockNeedsVersioning.into(),
+        _ => RootRefusal::Unfit("the bucket of a NAS volume needs versioning".to_owned()).into(),
+    }
 }
 
 fn check_revision(state: &State<'_, '_>, edit: &DocumentEdit) -> Result<(), ApplyError> {
@@ -94,16 +105,16 @@ fn check_bucket(state: &State<'_, '_>, edit: &DocumentEdit) -> Result<(), ApplyE
     };
     let bucket = state.load::<Bucket>(&keys::bucket(id))?;
     let bucket = bucket.ok_or_else(|| not_found(format!("bucket: {id}")))?;
-    if edit.key.kind != OBJECT_LOCK {
-        return Ok(());
+    let is_versioned = bucket.versioning == Versioning::Enabled && bucket.pending.is_none();
+    match (edit.key.kind.as_str(), &edit.body) {
+        (OBJECT_LOCK, None) => {
+            Err(RootRefusal::Unfit("object lock cannot be disabled".to_owned()).into())
+        }
+        (kind @ (OBJECT_LOCK | NAS_ATTACHMENT), Some(_)) if !is_versioned => {
+            Err(needs_versioning(kind))
+        }
+        _ => Ok(()),
     }
-    if edit.body.is_none() {
-        return Err(RootRefusal::Unfit("object lock cannot be disabled".to_owned()).into());
-    }
-    if bucket.versioning != Versioning::Enabled || bucket.pending.is_some() {
-        return Err(RootRefusal::ObjectLockNeedsVersioning.into());
-    }
-    Ok(())
 }
 
 /// Writes or deletes one document under the next revision, and records the change.

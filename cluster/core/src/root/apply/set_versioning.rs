@@ -8,7 +8,7 @@ use crate::root::keys;
 use crate::root::state::{ApplyError, State, not_found};
 
 use super::begin_delete_bucket::named;
-use super::edit_documents::has_object_lock;
+use super::edit_documents::check_may_suspend;
 
 /// A request for the change already in progress gets the same reply, so its sender can drive it
 /// too.
@@ -19,8 +19,8 @@ pub(super) fn begin(
 ) -> Result<RootReply, ApplyError> {
     let found = named(state, name)?;
     let mut bucket = found.ok_or_else(|| not_found(format!("bucket: {name}")))?;
-    if versioning != Versioning::Enabled && has_object_lock(state, bucket.id)? {
-        return Err(RootRefusal::ObjectLockNeedsVersioning.into());
+    if versioning != Versioning::Enabled {
+        check_may_suspend(state, bucket.id)?;
     }
     let other = bucket.pending.is_some_and(|pending| pending != versioning);
     if bucket.deleting || other {

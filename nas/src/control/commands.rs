@@ -1,0 +1,282 @@
+//! The commands that act on trees.
+
+use std::collections::HashSet;
+use std::os::unix::fs::MetadataExt as _;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, bail, ensure};
+use enfilade_remote::RemoteError;
+use futures::TryStreamExt as _;
+use rustix::fs::OFlags;
+use sha2::{Digest as _, Sha256};
+
+use super::tree::Target;
+use super::{Command, Health, Request, Session};
+use crate::backing::{FileId, Place, set_attribute};
+use crate::bucket;
+use crate::mark::{Mark, Object, PIN, State, now_ms, state_of};
+use crate::volume::Volume;
+use crate::walk::Visit;
+
+/// The longest wait of `migrate` for a metadata backup.
+const BACKUP_WAIT: Duration = Duration::from_secs(600);
+
+/// Whether a file is in a state. One whose mark cannot be read is in all, so that it is reported.
+pub(super) fn is(entry: &Visit, state: State) -> bool {
+    let mark = Mark::read(&entry.found.file);
+    mark.map_or(true, |mark| {
+        state_of(mark.as_ref(), &entry.found.meta) == state
+    })
+}
+
+impl Volume {
+    pub(crate) fn health(&self) -> Result<Health> {
+        let age = |since: Option<u64>| since.map_or(0, |ms| now_ms().saturating_sub(ms) / 1000);
+        let names = self.uncatalogued.lock();
+        let since_ms = names
+            .writing_since_ms
+            .or(names.since_ms)
+            .filter(|_| !self.config.read_only);
+        drop(names);
+        let capacity = self.backing.capacity()?;
+        Ok(Health {
+            bucket: self.config.bucket.clone(),
+            fault: self.fault.lock().clone(),
+            used_bytes: capacity.total - capacity.available,
+            total_bytes: capacity.total,
+            pending_files: self.pending.len() as u64,
+            data_age_seconds: age(self.pending.oldest_ms()),
+            names_age_seconds: age(since_ms),
+            unusable_keys: self.importer.unusable.lock().clone(),
+        })
+    }
+}
+
+impl Session<'_> {
+    pub(super) fn run(&self, request: Request) -> Result<()> {
+        let (volume, root) = (self.volume, self.volume.backing.root.id);
+        let folder = match request.folder {
+            1 => root,
+            inode => volume.backing.find_number(inode)?.id,
+        };
+        let target = match request.name {
+            Some(name) => Target::Entry(Place::new(folder, name)),
+            None => Target::Tree(folder),
+        };
+        match request.command {
+            Command::Premigrate => drop(self.premigrate(&target, &|_| true)?),
+            Command::Migrate => self.migrate(&target)?,
+            Command::Recall => drop(self.recall(&target)?),
+            Command::Pin => self.pin(&target)?,
+            Command::Unpin => self.unpin(&target, folder)?,
+            Command::Status => self.report.lock().volume = Some(volume.health()?),
+            Command::Sync => {
+                volume.follow(true).context("cannot list the bucket")?;
+                self.premigrate(&target, &|_| true)?;
+                if !volume.config.read_only {
+                    volume.write_catalog()?;
+                }
+                self.report.lock().volume = Some(volume.health()?);
+            }
+            Command::Check(is_deep) => return self.check(&target, is_deep),
+            Command::Find(expression) => return self.find(&target, &expression),
+            Command::Detach => bail!("give the mount point"),
+        }
+        self.summarize(&target)
+    }
+
+    fn summarize(&self, target: &Target) -> Result<()> {
+        self.visit(target, &mut |entry| {
+            let meta = &entry.found.meta;
+            if !meta.is_file() {
+                return Ok(());
+            }
+            let mark = Mark::read(&entry.found.file);
+            let label = match mark.as_ref().map(|mark| state_of(mark.as_ref(), meta)) {
+                Ok(State::Resident) => "resident",
+                Ok(State::Premigrated) => "premigrated",
+                Ok(State::Migrated) => "migrated",
+                Err(_) => "damaged",
+            };
+            self.count(label, meta.len());
+            if entry.is_pinned() {
+                self.count("pinned", meta.len());
+            }
+            if let (Target::Entry(_), Ok(Some(Mark { object, .. }))) = (target, mark) {
+                let fields = [
+                    ("key".into(), object.key),
+                    ("version".into(), object.version),
+                ];
+                self.report.lock().object = Some(fields.into());
+            }
+            Ok(())
+        })
+    }
+
+    fn premigrate(
+        &self,
+        target: &Target,
+        wanted: &dyn Fn(&Visit) -> bool,
+    ) -> Result<HashSet<FileId>> {
+        let upload = |entry: &Visit| self.volume.upload(entry.found.id, Some(&entry.place));
+        self.each_file(
+            (target, "upload"),
+            &|it| is(it, State::Resident) && wanted(it),
+            &upload,
+        )
+    }
+
+    fn migrate(&self, target: &Target) -> Result<()> {
+        let failed = self.premigrate(target, &|entry| !entry.is_pinned())?;
+        let wanted = |entry: &Visit| {
+            !is(entry, State::Migrated) && !entry.is_pinned() && !failed.contains(&entry.found.id)
+        };
+        let patience = parking_lot::Mutex::new(BACKUP_WAIT);
+        self.each_file((target, "migrate"), &wanted, &|entry| {
+            let (id, wait, began) = (entry.found.id, *patience.lock(), std::time::Instant::now());
+            // It may have changed since the first stage.
+            self.volume.upload(id, Some(&entry.place))?;
+            self.volume.migrate(id, wait).inspect_err(|_| {
+                if began.elapsed() >= wait {
+                    *patience.lock() = Duration::ZERO;
+                }
+            })
+        })?;
+        Ok(())
+    }
+
+    /// Returns the number of failures.
+    pub(super) fn recall(&self, target: &Target) -> Result<usize> {
+        let recall = |entry: &Visit| self.volume.recall(entry.found.id);
+        Ok(self
+            .each_file(
+                (target, "recall"),
+                &|entry| is(entry, State::Migrated),
+                &recall,
+            )?
+            .len())
+    }
+
+    fn set_pin(&self, id: FileId, is_pinned: bool) -> Result<()> {
+        let (backing, value) = (&self.volume.backing, is_pinned.then_some(&b""[..]));
+        let file = backing.open(id, OFlags::RDONLY)?;
+        // A migration that has begun ends first, so that the recall finds its stub.
+        let active = self.volume.files.get(id);
+        let _transition = active.transition.lock();
+        set_attribute(backing.holder(id, &file), PIN, value)?;
+        self.volume.changed();
+        Ok(file.sync_all()?)
+    }
+
+    fn pin(&self, target: &Target) -> Result<()> {
+        if let Target::Tree(top) = target {
+            self.set_pin(*top, true)?;
+        }
+        let is_single = matches!(target, Target::Entry(_));
+        // A file with several links could otherwise migrate under another name.
+        self.visit(target, &mut |Visit { found, .. }| {
+            let is_own = found.meta.is_file() && (is_single || found.meta.nlink() > 1);
+            if is_own {
+                self.set_pin(found.id, true)
+            } else {
+                Ok(())
+            }
+        })?;
+        self.recall(target).map(drop)
+    }
+
+    fn unpin(&self, target: &Target, folder: FileId) -> Result<()> {
+        let backing = &self.volume.backing;
+        let above = match target {
+            Target::Tree(top) if *top == backing.root.id => None,
+            Target::Tree(top) => backing.pinned_folder(backing.parent(*top)?.id)?,
+            Target::Entry(_) => backing.pinned_folder(folder)?,
+        };
+        if let Some(above) = above {
+            let path = std::path::Path::new("/").join(backing.path_of(above)?);
+            bail!("cannot unpin it: the volume's folder {path:?} above it is pinned; unpin that");
+        }
+        if let Target::Tree(top) = target {
+            self.set_pin(*top, false)?;
+        }
+        self.visit(
+            target,
+            &mut |Visit { found, .. }| match crate::walk::has_pin(&found.file) {
+                true => self.set_pin(found.id, false),
+                false => Ok(()),
+            },
+        )
+    }
+
+    fn check(&self, target: &Target, is_deep: bool) -> Result<()> {
+        let volume = self.volume;
+        volume.cluster.wait(volume.cluster.s3.probe())?;
+        let wanted = |entry: &Visit| is(entry, State::Migrated) || is(entry, State::Premigrated);
+        let failed = self.each_file((target, "check"), &wanted, &|Visit { found, .. }| {
+            let Some(Mark { object, .. }) = Mark::read(&found.file)? else {
+                return Ok(());
+            };
+            let label = match volume.cluster.has(&object)? {
+                true => self.verify(&object, is_deep)?,
+                false if volume.distrust(&volume.files.get(found.id), &found.file, &object)? => {
+                    "to upload again"
+                }
+                false => bail!(
+                    "version {} of {:?} is gone from the bucket",
+                    object.version,
+                    object.key
+                ),
+            };
+            let is_resized =
+                Mark::of_stub(&found.file)?.is_some() && found.meta.len() != object.size;
+            ensure!(!is_resized, "the stub was resized outside the mount");
+            self.count(label, object.size);
+            Ok(())
+        })?;
+        let is_whole = matches!(target, Target::Tree(top) if *top == volume.backing.root.id);
+        if is_whole && failed.is_empty() && volume.ledger.progress()?.awaits_check {
+            volume
+                .ledger
+                .edit(|edit| edit.advance(|progress| progress.awaits_check = false))?;
+            let note = "The restore is checked, so the versions of deleted files expire again.";
+            self.report.lock().notes.push(note.to_owned());
+        }
+        Ok(())
+    }
+
+    /// Reads the last byte of an object, or all. Returns the label under which it counts.
+    fn verify(&self, object: &Object, is_deep: bool) -> Result<&'static str> {
+        let (cluster, mut digest) = (&self.volume.cluster, Sha256::new());
+        let read = match is_deep {
+            true => cluster.download(object, &mut |piece| {
+                digest.update(piece);
+                Ok(())
+            }),
+            false => cluster.wait(async {
+                let last = object.size.saturating_sub(1)..object.size;
+                bucket::get(&cluster.s3, object, last)
+                    .await?
+                    .try_collect::<Vec<_>>()
+                    .await?;
+                Ok(())
+            }),
+        };
+        if let Err(error) = &read
+            && let Some(RemoteError::Denied(text)) = error.downcast_ref()
+            && text.contains("InvalidObjectState")
+        {
+            return Ok("in an archive");
+        }
+        read?;
+        let is_same = !is_deep
+            || object
+                .hash
+                .is_none_or(|hash| hash[..] == digest.finalize()[..]);
+        ensure!(
+            is_same,
+            "the object {:?} differs from the file that was uploaded",
+            object.key
+        );
+        Ok("verified")
+    }
+}

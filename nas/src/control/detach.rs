@@ -1,0 +1,115 @@
+//! Makes the backing folder a plain folder again.
+
+use std::fs;
+use std::path::Path;
+use std::sync::atomic::Ordering::SeqCst;
+
+use anyhow::{Context as _, Result, ensure};
+use rustix::mount::UnmountFlags;
+
+use super::Session;
+use super::commands::is;
+use super::tree::Target;
+use crate::backing::{Attributes, STATE, set_attribute};
+use crate::daemon::set_immutable;
+use crate::mark::{self, State};
+
+impl Session<'_> {
+    /// Recalls everything, unmounts, and only then removes what makes the folder a volume.
+    pub(super) fn detach(&self, mount_point: &Path, is_unmounted: &mut bool) -> Result<()> {
+        let volume = self.volume;
+        ensure!(
+            !volume.is_detaching.swap(true, SeqCst),
+            "the volume is being detached already"
+        );
+        let _no_imports = volume.importer.turn.lock();
+        let unmounted = self.recall_all().and_then(|()| {
+            let unmounted = rustix::mount::unmount(mount_point, UnmountFlags::empty());
+            unmounted.context("cannot unmount the volume: stop its exporters and leave its folders, then repeat the command")
+        });
+        *is_unmounted = unmounted.is_ok();
+        unmounted.inspect_err(|_| volume.is_detaching.store(false, SeqCst))?;
+        // A rename can have hidden a stub from the first walk.
+        let _frozen = volume.namespace.write();
+        self.recall_all()?;
+        self.leave(mount_point)
+    }
+
+    fn recall_all(&self) -> Result<()> {
+        let backing = &self.volume.backing;
+        let (mut needed, mut seen) = (0, std::collections::HashSet::new());
+        backing.walk_files(&mut |entry| {
+            use std::os::unix::fs::MetadataExt as _;
+            let is_first = entry.found.meta.nlink() == 1 || seen.insert(entry.found.id);
+            needed += if is_first && is(&entry, State::Migrated) {
+                entry.found.meta.len()
+            } else {
+                0
+            };
+            Ok(())
+        })?;
+        let available = backing.capacity()?.available;
+        ensure!(
+            needed == 0 || needed < available,
+            "cannot detach: the stubs need {needed} bytes, and {available} are free. Grow the file \
+             system, or copy the files out of the mount"
+        );
+        let failures = self.recall(&Target::Tree(backing.root.id))?;
+        ensure!(
+            failures == 0,
+            "cannot detach: {failures} files were not recalled. Fix or delete them first"
+        );
+        Ok(())
+    }
+
+    fn leave(&self, mount_point: &Path) -> Result<()> {
+        let (volume, backing) = (self.volume, &self.volume.backing);
+        let root = &backing.root;
+        backing.walk(root.id, &mut |entry| {
+            let (active, file) = (volume.files.get(entry.found.id), &entry.found.file);
+            let _transition = active.transition.lock();
+            if entry.found.meta.is_file() {
+                ensure!(
+                    mark::Mark::of_stub(file)?.is_none(),
+                    "{:?} is still a stub: mount the volume, and repeat the command",
+                    entry.path
+                );
+                self.count("resident", entry.found.meta.len());
+            }
+            [mark::NAME, mark::PIN]
+                .iter()
+                .try_for_each(|name| set_attribute(file, name, None))?;
+            Ok(())
+        })?;
+        let mut visible = Attributes::read(backing.holder(root.id, &root.file))?;
+        visible
+            .extended
+            .retain(|(name, _)| name != mark::PIN.as_bytes());
+        visible.mtime = mark::Time::modified(&root.file.metadata()?);
+        rustix::fs::syncfs(&root.file)?;
+        // The workers find nothing under the old name, so they cannot create files there again.
+        let (state, config) = (backing.path.join(STATE), &volume.config);
+        let removed = backing.path.join(format!("{STATE}-{}", config.id));
+        fs::rename(state, &removed)?;
+        fs::remove_dir_all(removed)?;
+        visible.write(&root.file)?;
+        root.file.sync_all()?;
+        let _ = set_immutable(mount_point, false);
+        let next = match volume.cluster.detach() {
+            Ok(()) => format!(
+                "Revoke its key with `enfilade user remove {}`.",
+                config.user
+            ),
+            Err(error) => format!(
+                "The cluster was not told ({error:#}): run `enfilade nas forget {}` unless another server has the volume.",
+                config.bucket
+            ),
+        };
+        let note = format!(
+            "{} is a plain folder, and the objects stay in the bucket. {next}",
+            backing.path.display()
+        );
+        self.report.lock().notes.push(note);
+        Ok(())
+    }
+}

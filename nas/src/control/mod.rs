@@ -1,0 +1,274 @@
+//! Commands to a mounted volume: one line of JSON each way for each message, on a Unix socket that
+//! only root can reach.
+
+mod commands;
+mod detach;
+mod find;
+mod tree;
+
+use std::collections::BTreeMap;
+use std::ffi::{OsStr, OsString};
+use std::fs::{self, File};
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::os::unix::ffi::OsStrExt as _;
+use std::os::unix::fs::MetadataExt as _;
+use std::os::unix::net::{UnixListener, UnixStream};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use anyhow::{Context as _, Result, bail, ensure};
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+
+use crate::backing::{STATE, attribute, link, unless_gone};
+use crate::daemon::Stopper;
+use crate::fuse::BACKING_ATTRIBUTE;
+use crate::volume::Volume;
+
+const SOCKET: &str = "control";
+
+/// What to do with a path.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Command {
+    /// Uploads the files.
+    Premigrate,
+    /// Uploads the files, and frees their data.
+    Migrate,
+    /// Downloads the stubs.
+    Recall,
+    /// Recalls the files, and keeps them local.
+    Pin,
+    /// Ends that.
+    Unpin,
+    /// Counts the files by state.
+    Status,
+    /// Lists the bucket, uploads all files and writes a catalog.
+    Sync,
+    /// Verifies the objects of the files, and with `true` all their bytes.
+    Check(bool),
+    /// Makes the backing folder a plain folder again.
+    Detach,
+    /// Searches with this expression.
+    Find(String),
+}
+
+#[derive(Serialize, Deserialize)]
+struct Request {
+    command: Command,
+    /// The node id of a folder.
+    folder: u64,
+    /// An entry of it that is no folder; `None` for the whole tree.
+    name: Option<OsString>,
+}
+
+/// A number of files and their bytes.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Count {
+    /// The files.
+    pub files: u64,
+    /// The sum of their sizes.
+    pub bytes: u64,
+}
+
+/// A message of a running command.
+#[derive(Debug, Serialize, Deserialize)]
+pub enum Event {
+    /// The name of a stage, its finished part and its total.
+    Progress(String, Count, Count),
+    /// A path below the mount point, and why the command has failed for it.
+    Problem(String, String),
+    /// The path of a match below the mount point, and its fields.
+    Match(OsString, serde_json::Value),
+}
+
+#[derive(Serialize, Deserialize)]
+enum Message {
+    Event(Event),
+    End(Result<Report, String>),
+}
+
+/// The result of a command.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct Report {
+    /// The files by their state or outcome.
+    pub files: BTreeMap<String, Count>,
+    /// The key and the version of a single file's last upload.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub object: Option<BTreeMap<String, String>>,
+    /// The state of the whole volume.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub volume: Option<Health>,
+    /// What the user should know or do next.
+    pub notes: Vec<String>,
+}
+
+/// The state of a volume.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Health {
+    /// The bucket.
+    pub bucket: String,
+    /// Why the volume cannot follow the bucket.
+    pub fault: Option<String>,
+    /// The used bytes of the backing file system.
+    pub used_bytes: u64,
+    /// Its size.
+    pub total_bytes: u64,
+    /// The files that wait for their upload.
+    pub pending_files: u64,
+    /// The age of the oldest write that the bucket lacks.
+    pub data_age_seconds: u64,
+    /// The same for names and attributes.
+    pub names_age_seconds: u64,
+    /// Keys that have no file, with the reason.
+    pub unusable_keys: BTreeMap<String, String>,
+}
+
+/// The path of the socket through an open folder, because an address has at most 108 bytes.
+fn address(backing: &Path) -> std::io::Result<(File, PathBuf)> {
+    let state = File::open(backing.join(STATE))?;
+    let path = link(&state).join(SOCKET);
+    Ok((state, path))
+}
+
+fn write_line(mut to: &UnixStream, message: &impl Serialize) -> Result<()> {
+    let mut line = serde_json::to_vec(message)?;
+    line.push(b'\n');
+    Ok(to.write_all(&line)?)
+}
+
+/// The root of the mount that has a path.
+pub fn mount_point(path: &Path) -> Result<PathBuf> {
+    let path = fs::canonicalize(path)?;
+    let device = fs::metadata(&path)?.dev();
+    let inside = path
+        .ancestors()
+        .take_while(|it| it.metadata().is_ok_and(|it| it.dev() == device));
+    Ok(inside.last().unwrap_or(&path).to_owned())
+}
+
+/// Runs a command on a path of a mounted volume, and passes its events to `listen`.
+pub fn call(
+    path: &Path,
+    command: Command,
+    listen: &mut dyn FnMut(Event) -> Result<()>,
+) -> Result<Report> {
+    let shown = path.display();
+    ensure!(
+        rustix::process::geteuid().is_root(),
+        "cannot manage {shown}: that needs root; use sudo"
+    );
+    let path = match fs::canonicalize(path) {
+        Err(error) if error.raw_os_error() == Some(libc::ENOTCONN) => {
+            bail!("cannot reach {shown}: its daemon has ended; run `enfilade nas mount` again")
+        }
+        other => other.with_context(|| format!("cannot find {shown}"))?,
+    };
+    let (folder, name) = match (path.is_dir(), path.parent()) {
+        (false, Some(parent)) => (parent, path.file_name().map(OsStr::to_owned)),
+        _ => (path.as_path(), None),
+    };
+    let opened = File::open(folder).with_context(|| format!("cannot open {shown}"))?;
+    let backing = attribute(&opened, BACKING_ATTRIBUTE).ok().flatten().with_context(|| {
+        format!("{shown} is not in a NAS volume: give a path below the mount point of `enfilade nas mount`")
+    })?;
+    let folder = opened.metadata()?.ino();
+    // An open folder would keep the mount busy.
+    drop(opened);
+    let backing = Path::new(OsStr::from_bytes(&backing));
+    let connect = || address(backing).and_then(|(_state, path)| UnixStream::connect(path));
+    let daemon = connect().with_context(|| format!("cannot reach the daemon of {shown}"))?;
+    write_line(
+        &daemon,
+        &Request {
+            command,
+            folder,
+            name,
+        },
+    )?;
+    for line in BufReader::new(&daemon).lines().map_while(Result::ok) {
+        match serde_json::from_str(&line).context("the daemon is of another release: restart it")? {
+            Message::Event(event) => listen(event)?,
+            Message::End(result) => return result.map_err(anyhow::Error::msg),
+        }
+    }
+    bail!("the daemon of {shown} ended during the command: mount it again, and repeat the command")
+}
+
+pub(crate) fn listen(volume: &Volume) -> Result<UnixListener> {
+    let bind = || {
+        let (_state, path) = address(&volume.backing.path)?;
+        unless_gone(fs::remove_file(&path))?;
+        UnixListener::bind(&path).or_else(|_| {
+            volume.keep_ballast(false);
+            UnixListener::bind(&path)
+        })
+    };
+    bind().context("cannot create the control socket of the volume")
+}
+
+/// A running command.
+struct Session<'a> {
+    volume: &'a Volume,
+    client: Mutex<&'a UnixStream>,
+    report: Mutex<Report>,
+}
+
+impl Session<'_> {
+    /// Fails if the client has gone, which cancels the command.
+    fn send(&self, event: Event) -> Result<()> {
+        write_line(&self.client.lock(), &Message::Event(event))
+    }
+
+    fn count(&self, label: &str, bytes: u64) {
+        let mut report = self.report.lock();
+        let count = report.files.entry(label.to_owned()).or_default();
+        (count.files, count.bytes) = (count.files + 1, count.bytes + bytes);
+    }
+}
+
+pub(crate) fn serve(
+    volume: &Arc<Volume>,
+    listener: &UnixListener,
+    mount_point: &Path,
+    stopper: &Stopper,
+) -> Result<()> {
+    std::thread::scope(|scope| {
+        for client in listener.incoming().flatten() {
+            scope.spawn(move || {
+                let session = Session {
+                    volume,
+                    client: Mutex::new(&client),
+                    report: Mutex::default(),
+                };
+                let mut is_unmounted = false;
+                let mut run = || {
+                    let line = BufReader::new(&client)
+                        .lines()
+                        .next()
+                        .unwrap_or(Ok(String::new()))?;
+                    match serde_json::from_str::<Request>(&line)? {
+                        Request {
+                            command: Command::Detach,
+                            folder,
+                            name,
+                        } => {
+                            ensure!(
+                                folder == 1 && name.is_none(),
+                                "cannot detach a part of a volume: give its mount point"
+                            );
+                            session.detach(mount_point, &mut is_unmounted)
+                        }
+                        request => session.run(request),
+                    }
+                };
+                let result = run().map_err(|error| format!("{error:#}"));
+                let end = result.clone().map(|()| session.report.into_inner());
+                let _ = write_line(&client, &Message::End(end));
+                if is_unmounted {
+                    stopper.stop(result.map_err(anyhow::Error::msg));
+                }
+            });
+        }
+    });
+    Ok(())
+}

@@ -1,0 +1,529 @@
+//! The FUSE requests of a mount. A node id is the number of the backing inode.
+//!
+//! The kernel checks permissions and keeps the locks. A request that may wait for the cluster or
+//! for space gets its own thread.
+
+mod attributes;
+mod data;
+mod tree;
+
+use std::collections::HashMap;
+use std::ffi::OsStr;
+use std::fs::File;
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::{Duration, SystemTime};
+
+use fuser::{
+    BsdFileFlags, Errno, FileHandle, Filesystem, INodeNo, InitFlags, KernelConfig, LockOwner,
+    OpenAccMode, OpenFlags, RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory,
+    ReplyDirectoryPlus, ReplyEmpty, ReplyEntry, ReplyLseek, ReplyOpen, ReplyStatfs, ReplyWrite,
+    ReplyXattr, Request, TimeOrNow, WriteFlags,
+};
+use parking_lot::RwLock;
+use rustix::fs::{AtFlags, FileType, Mode, OFlags};
+
+use self::attributes::Change;
+pub(crate) use self::attributes::{BACKING_ATTRIBUTE, with_offline_flag};
+use self::data::Handle;
+use self::tree::Entry;
+use crate::backing::FileId;
+use crate::sys::Creator;
+use crate::volume::Volume;
+
+/// Only the daemon changes the backing folder, but a write through a mapping passes it by.
+const TTL: Duration = Duration::from_secs(1);
+
+#[derive(Clone)]
+pub(crate) struct Overlay(Arc<Mount>);
+
+struct Mount {
+    volume: Arc<Volume>,
+    handles: RwLock<HashMap<u64, Handle>>,
+    next_handle: AtomicU64,
+    has_passthrough: AtomicBool,
+}
+
+impl Overlay {
+    pub(crate) fn new(volume: Arc<Volume>) -> Self {
+        Self(Arc::new(Mount {
+            volume,
+            handles: RwLock::default(),
+            next_handle: AtomicU64::new(1),
+            has_passthrough: AtomicBool::new(false),
+        }))
+    }
+
+    /// Runs `work` on a new thread. If there is none, the dropped reply gives `EIO`.
+    fn aside(&self, work: impl FnOnce(&Mount) + Send + 'static) {
+        let mount = Arc::clone(&self.0);
+        let _ = std::thread::Builder::new().spawn(move || work(&mount));
+    }
+
+    /// Runs `work`, after a wait for space if it `writes`.
+    fn with_space(&self, writes: bool, work: impl FnOnce(&Mount) + Send + 'static) {
+        match writes && self.0.volume.is_short_of_space() {
+            false => work(&self.0),
+            true => self.aside(|mount| {
+                mount.volume.await_space();
+                work(mount);
+            }),
+        }
+    }
+
+    /// Runs `work` on an open file, after a recall if that is a stub.
+    fn with_data(
+        &self,
+        handle: FileHandle,
+        work: impl FnOnce(io::Result<Arc<File>>) + Send + 'static,
+    ) {
+        match self.0.writable(handle).transpose() {
+            Some(file) => work(file),
+            None => self.aside(move |mount| work(mount.recall_for(handle))),
+        }
+    }
+}
+
+impl Mount {
+    fn id(&self, node: INodeNo) -> io::Result<FileId> {
+        match node {
+            INodeNo::ROOT => Ok(self.volume.backing.root.id),
+            _ => Ok(self
+                .volume
+                .nodes
+                .get(node.0)
+                .ok_or(rustix::io::Errno::STALE)?
+                .0),
+        }
+    }
+
+    /// A node's id and an `O_PATH` descriptor.
+    fn reach(&self, node: INodeNo) -> io::Result<(FileId, Arc<File>)> {
+        match self.volume.nodes.get(node.0) {
+            Some((id, Some(kept))) => Ok((id, kept)),
+            _ => {
+                let id = self.id(node)?;
+                Ok((id, Arc::new(self.volume.backing.open(id, OFlags::PATH)?)))
+            }
+        }
+    }
+}
+
+fn errno(error: &io::Error) -> Errno {
+    error.raw_os_error().map_or(Errno::EIO, Errno::from_i32)
+}
+
+/// Sends the error of a result, or else runs the given expression on its value.
+macro_rules! respond {
+    ($reply:ident, $result:expr, $value:pat => $success:expr) => {
+        match $result {
+            Ok($value) => $success,
+            Err(error) => $reply.error($crate::fuse::errno(&error)),
+        }
+    };
+}
+use respond;
+
+fn done(reply: ReplyEmpty, result: io::Result<()>) {
+    respond!(reply, result, () => reply.ok());
+}
+
+fn entry(reply: ReplyEntry, result: io::Result<Entry>) {
+    respond!(reply, result, it => reply.entry(&TTL, &it.attributes, it.generation));
+}
+
+fn value(reply: ReplyXattr, size: u32, result: io::Result<Vec<u8>>) {
+    respond!(reply, result, value => match size {
+        0 => reply.size(value.len() as u32),
+        _ if value.len() > size as usize => reply.error(Errno::ERANGE),
+        _ => reply.data(&value),
+    });
+}
+
+fn creator(request: &Request, umask: u32) -> Creator {
+    let (user, group) = (request.uid(), request.gid());
+    Creator { user, group, umask }
+}
+
+impl Filesystem for Overlay {
+    fn init(&mut self, _: &Request, config: &mut KernelConfig) -> io::Result<()> {
+        let wanted = InitFlags::FUSE_EXPORT_SUPPORT
+            | InitFlags::FUSE_POSIX_ACL
+            | InitFlags::FUSE_DONT_MASK
+            | InitFlags::FUSE_PARALLEL_DIROPS
+            | InitFlags::FUSE_DO_READDIRPLUS
+            | InitFlags::FUSE_READDIRPLUS_AUTO
+            | InitFlags::FUSE_CACHE_SYMLINKS
+            | InitFlags::FUSE_PASSTHROUGH;
+        let granted = wanted & config.capabilities();
+        let _ = config.add_capabilities(granted);
+        let _ = config.set_max_write(1 << 20);
+        // Reads of stubs occupy these slots while they wait, and closes of other files need them.
+        let _ = config.set_max_background(4096);
+        let _ = config.set_max_stack_depth(1);
+        let has_passthrough = granted.contains(InitFlags::FUSE_PASSTHROUGH);
+        self.0
+            .has_passthrough
+            .store(has_passthrough, Ordering::Relaxed);
+        Ok(())
+    }
+
+    fn lookup(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
+        entry(reply, self.0.look_up(parent, name));
+    }
+
+    fn forget(&self, _: &Request, node: INodeNo, lookups: u64) {
+        self.0.volume.nodes.forget(node.0, lookups);
+    }
+
+    fn getattr(&self, _: &Request, node: INodeNo, _: Option<FileHandle>, reply: ReplyAttr) {
+        respond!(reply, self.0.stat(node), attributes => reply.attr(&TTL, &attributes));
+    }
+
+    fn setattr(
+        &self,
+        _: &Request,
+        node: INodeNo,
+        mode: Option<u32>,
+        user: Option<u32>,
+        group: Option<u32>,
+        size: Option<u64>,
+        atime: Option<TimeOrNow>,
+        mtime: Option<TimeOrNow>,
+        _: Option<SystemTime>,
+        _: Option<FileHandle>,
+        _: Option<SystemTime>,
+        _: Option<SystemTime>,
+        _: Option<SystemTime>,
+        _: Option<BsdFileFlags>,
+        reply: ReplyAttr,
+    ) {
+        let change = Change {
+            mode,
+            user,
+            group,
+            size,
+            atime,
+            mtime,
+        };
+        let apply = move |mount: &Mount| {
+            let result = mount.change(node, &change).and_then(|()| mount.stat(node));
+            respond!(reply, result, attributes => reply.attr(&TTL, &attributes));
+        };
+        match size {
+            // The file may be a stub, or become one.
+            Some(_) => self.aside(apply),
+            None => apply(&self.0),
+        }
+    }
+
+    fn readlink(&self, _: &Request, node: INodeNo, reply: ReplyData) {
+        let read = |(_, link): (_, Arc<File>)| Ok(rustix::fs::readlinkat(link, "", Vec::new())?);
+        respond!(reply, self.0.reach(node).and_then(read), target => reply.data(target.as_bytes()));
+    }
+
+    fn mknod(
+        &self,
+        request: &Request,
+        parent: INodeNo,
+        name: &OsStr,
+        mode: u32,
+        umask: u32,
+        device: u32,
+        reply: ReplyEntry,
+    ) {
+        let (kind, mode) = (FileType::from_raw_mode(mode), Mode::from_raw_mode(mode));
+        let make = |folder: &File| rustix::fs::mknodat(folder, name, kind, mode, device.into());
+        entry(
+            reply,
+            self.0.make(parent, name, |folder| {
+                creator(request, umask).run(|| make(folder))
+            }),
+        );
+    }
+
+    fn mkdir(
+        &self,
+        request: &Request,
+        parent: INodeNo,
+        name: &OsStr,
+        mode: u32,
+        umask: u32,
+        reply: ReplyEntry,
+    ) {
+        let make = |folder: &File| rustix::fs::mkdirat(folder, name, Mode::from_raw_mode(mode));
+        entry(
+            reply,
+            self.0.make(parent, name, |folder| {
+                creator(request, umask).run(|| make(folder))
+            }),
+        );
+    }
+
+    fn symlink(
+        &self,
+        request: &Request,
+        parent: INodeNo,
+        name: &OsStr,
+        target: &Path,
+        reply: ReplyEntry,
+    ) {
+        let make = |folder: &File| rustix::fs::symlinkat(target, folder, name);
+        entry(
+            reply,
+            self.0.make(parent, name, |folder| {
+                creator(request, 0).run(|| make(folder))
+            }),
+        );
+    }
+
+    fn link(&self, _: &Request, node: INodeNo, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
+        let link = |folder: &File| crate::stub::name(&self.0.reach(node)?.1, folder, name);
+        entry(reply, self.0.make(parent, name, link));
+    }
+
+    fn unlink(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
+        done(reply, self.0.remove(parent, name, AtFlags::empty()));
+    }
+
+    fn rmdir(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
+        done(reply, self.0.remove(parent, name, AtFlags::REMOVEDIR));
+    }
+
+    fn rename(
+        &self,
+        _: &Request,
+        parent: INodeNo,
+        name: &OsStr,
+        new_parent: INodeNo,
+        new_name: &OsStr,
+        flags: RenameFlags,
+        reply: ReplyEmpty,
+    ) {
+        done(
+            reply,
+            self.0
+                .rename((parent, name), (new_parent, new_name), flags.bits()),
+        );
+    }
+
+    fn open(&self, _: &Request, node: INodeNo, flags: OpenFlags, reply: ReplyOpen) {
+        let writes = flags.acc_mode() != OpenAccMode::O_RDONLY;
+        self.with_space(writes, move |mount| {
+            let opened = mount
+                .id(node)
+                .and_then(|id| mount.open(id, writes, |file| reply.open_backing(file)));
+            respond!(reply, opened, (handle, passthrough) => match passthrough {
+                Some(id) => reply.opened_passthrough(handle, data::FLAGS, &id),
+                None => reply.opened(handle, data::FLAGS),
+            });
+        });
+    }
+
+    fn create(
+        &self,
+        request: &Request,
+        parent: INodeNo,
+        name: &OsStr,
+        mode: u32,
+        umask: u32,
+        flags: i32,
+        reply: ReplyCreate,
+    ) {
+        let (creator, name) = (creator(request, umask), name.to_owned());
+        self.with_space(true, move |mount| {
+            let created = mount.create(parent, &name, (creator, mode, flags), |file| reply.open_backing(file));
+            respond!(reply, created, (entry, (handle, passthrough)) => {
+                let Entry { attributes, generation, .. } = entry;
+                match passthrough {
+                    Some(id) => reply.created_passthrough(&TTL, &attributes, generation, handle, data::FLAGS, &id),
+                    None => reply.created(&TTL, &attributes, generation, handle, data::FLAGS),
+                }
+            });
+        });
+    }
+
+    fn read(
+        &self,
+        _: &Request,
+        _: INodeNo,
+        handle: FileHandle,
+        offset: u64,
+        size: u32,
+        _: OpenFlags,
+        _: Option<LockOwner>,
+        reply: ReplyData,
+    ) {
+        self.0.read(handle, offset, size, reply);
+    }
+
+    fn write(
+        &self,
+        _: &Request,
+        _: INodeNo,
+        handle: FileHandle,
+        offset: u64,
+        data: &[u8],
+        _: WriteFlags,
+        flags: OpenFlags,
+        _: Option<LockOwner>,
+        reply: ReplyWrite,
+    ) {
+        let write = move |file: io::Result<Arc<File>>, data: &[u8]| {
+            let written = file.and_then(|file| data::write(&file, data, offset, flags));
+            respond!(reply, written, len => reply.written(len));
+        };
+        match self.0.writable(handle).transpose() {
+            Some(file) => write(file, data),
+            None => {
+                let data = data.to_vec();
+                self.with_data(handle, move |file| write(file, &data));
+            }
+        }
+    }
+
+    fn fallocate(
+        &self,
+        _: &Request,
+        _: INodeNo,
+        handle: FileHandle,
+        offset: u64,
+        len: u64,
+        mode: i32,
+        reply: ReplyEmpty,
+    ) {
+        let mode = rustix::fs::FallocateFlags::from_bits_retain(mode as u32);
+        self.with_data(handle, move |file| {
+            done(
+                reply,
+                file.and_then(|file| Ok(rustix::fs::fallocate(file, mode, offset, len)?)),
+            );
+        });
+    }
+
+    fn lseek(
+        &self,
+        _: &Request,
+        _: INodeNo,
+        handle: FileHandle,
+        offset: i64,
+        whence: i32,
+        reply: ReplyLseek,
+    ) {
+        respond!(reply, self.0.seek(handle, offset as u64, whence), at => reply.offset(at as i64));
+    }
+
+    fn fsync(
+        &self,
+        _: &Request,
+        _: INodeNo,
+        handle: FileHandle,
+        only_data: bool,
+        reply: ReplyEmpty,
+    ) {
+        // Many slow syncs must not occupy all threads.
+        self.aside(move |mount| done(reply, mount.sync(handle, only_data)));
+    }
+
+    fn ioctl(
+        &self,
+        _: &Request,
+        _: INodeNo,
+        _: FileHandle,
+        _: fuser::IoctlFlags,
+        _: u32,
+        _: &[u8],
+        _: u32,
+        reply: fuser::ReplyIoctl,
+    ) {
+        reply.error(Errno::ENOTTY);
+    }
+
+    fn flush(&self, _: &Request, _: INodeNo, _: FileHandle, _: LockOwner, reply: ReplyEmpty) {
+        reply.error(Errno::ENOSYS);
+    }
+
+    fn release(
+        &self,
+        _: &Request,
+        _: INodeNo,
+        handle: FileHandle,
+        _: OpenFlags,
+        _: Option<LockOwner>,
+        _: bool,
+        reply: ReplyEmpty,
+    ) {
+        self.0.close(handle);
+        reply.ok();
+    }
+
+    fn readdir(
+        &self,
+        _: &Request,
+        node: INodeNo,
+        _: FileHandle,
+        offset: u64,
+        mut reply: ReplyDirectory,
+    ) {
+        respond!(reply, self.0.list(node, offset, &mut reply), () => reply.ok());
+    }
+
+    fn readdirplus(
+        &self,
+        _: &Request,
+        node: INodeNo,
+        _: FileHandle,
+        offset: u64,
+        mut reply: ReplyDirectoryPlus,
+    ) {
+        respond!(reply, self.0.list_with_attributes(node, offset, &mut reply), () => reply.ok());
+    }
+
+    fn fsyncdir(&self, _: &Request, node: INodeNo, _: FileHandle, _: bool, reply: ReplyEmpty) {
+        let sync = |mount: &Mount, id| mount.volume.reopen(id, OFlags::DIRECTORY)?.sync_all();
+        self.aside(move |mount| done(reply, mount.id(node).and_then(|id| sync(mount, id))));
+    }
+
+    fn statfs(&self, _: &Request, _: INodeNo, reply: ReplyStatfs) {
+        let found = rustix::fs::fstatvfs(&self.0.volume.backing.root.file).map_err(io::Error::from);
+        respond!(reply, found, it => {
+            let [block, name, fragment] = [it.f_bsize, it.f_namemax, it.f_frsize].map(|n| n as u32);
+            let (blocks, free, available) = (it.f_blocks, it.f_bfree, it.f_bavail);
+            reply.statfs(blocks, free, available, it.f_files, it.f_ffree, block, name, fragment);
+        });
+    }
+
+    fn getxattr(&self, _: &Request, node: INodeNo, name: &OsStr, size: u32, reply: ReplyXattr) {
+        value(reply, size, self.0.attribute(node, name));
+    }
+
+    fn listxattr(&self, request: &Request, node: INodeNo, size: u32, reply: ReplyXattr) {
+        value(
+            reply,
+            size,
+            self.0.attribute_names(node, request.uid() == 0),
+        );
+    }
+
+    fn setxattr(
+        &self,
+        _: &Request,
+        node: INodeNo,
+        name: &OsStr,
+        value: &[u8],
+        flags: i32,
+        _: u32,
+        reply: ReplyEmpty,
+    ) {
+        done(
+            reply,
+            self.0.set_attribute(node, name, Some((value, flags))),
+        );
+    }
+
+    fn removexattr(&self, _: &Request, node: INodeNo, name: &OsStr, reply: ReplyEmpty) {
+        done(reply, self.0.set_attribute(node, name, None));
+    }
+}

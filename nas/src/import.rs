@@ -1,0 +1,450 @@
+//! Shows objects that others have written as stubs, and notices versions that are gone.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::os::unix::fs::MetadataExt as _;
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, anyhow};
+use enfilade_remote::s3::Entry;
+use parking_lot::Mutex;
+use rustix::fs::{AtFlags, OFlags};
+use serde_json::Value;
+use sha2::{Digest as _, Sha256};
+
+use crate::backing::{Attributes, FileId, Found, Place, unless_gone};
+use crate::bucket::{header, object_of};
+use crate::ledger::{Intent, Known, Row};
+use crate::mark::{Mark, Object, State, Time, now_ms, state_of, version_of};
+use crate::parallel::{self, WORKERS};
+use crate::upload::{self, meta, origin};
+use crate::volume::Volume;
+use crate::{names, stub, sys};
+
+/// An upload can still commit for 10 minutes after it has failed (PROTOCOLS 2).
+const INTENT_AGE: Duration = Duration::from_secs(15 * 60);
+
+/// The unusable keys that `status` names.
+const UNUSABLE_MAX: usize = 1000;
+
+/// The name of a stub that is about to replace a file.
+const INCOMING: &str = "incoming";
+
+#[derive(Default)]
+pub(crate) struct Importer {
+    /// Held while objects are imported. It has the positions to acknowledge.
+    pub(crate) turn: Mutex<Vec<Value>>,
+    /// Whether the bucket was ever listed whole. Before that, an upload could hide an object.
+    pub(crate) listed: AtomicBool,
+    /// Keys that have no file, with the reason.
+    pub(crate) unusable: Mutex<BTreeMap<String, String>>,
+}
+
+impl Importer {
+    pub(crate) fn has_listed(&self) -> bool {
+        self.listed.load(SeqCst)
+    }
+}
+
+/// Changes to the ledger that wait for their stubs to be durable.
+type Rows = Vec<Row<Option<Known>>>;
+
+impl Volume {
+    /// Applies the bucket's changes. It lists the bucket if some may be missing, or on request.
+    pub(crate) fn follow(&self, mut must_list: bool) -> Result<()> {
+        let mut applied = self.importer.turn.lock();
+        // Bounded, so that a busy bucket cannot hold up a command.
+        for _ in 0..100 {
+            let changes = self.cluster.changes(&std::mem::take(&mut *applied));
+            let changes = changes?;
+            let has_gap = changes.positions.iter().any(|at| at["dropped"] != 0);
+            let listed = Some(changes.incarnation);
+            if std::mem::take(&mut must_list) || has_gap || self.ledger.progress()?.listed != listed
+            {
+                self.list_bucket()?;
+                self.ledger
+                    .edit(|edit| edit.advance(|progress| progress.listed = listed))?;
+                self.importer.listed.store(true, SeqCst);
+                // A restored cluster may have lost the newest catalog.
+                self.changed();
+            } else if changes.positions.is_empty() {
+                break;
+            } else {
+                self.reconcile_keys(changes.keys)?;
+            }
+            *applied = changes.positions;
+        }
+        Ok(())
+    }
+
+    fn reconcile_keys(&self, keys: Vec<String>) -> Result<()> {
+        let (cluster, listed) = (&self.cluster, Mutex::new(BTreeMap::new()));
+        parallel::each(WORKERS, keys, |key| {
+            let versions = cluster.wait(cluster.s3.versions_of(&key))?;
+            listed.lock().insert(key, versions);
+            Ok(())
+        })?;
+        let mut rows = Vec::new();
+        for (key, versions) in listed.into_inner() {
+            self.reconcile(&key, &versions, &mut rows)?;
+        }
+        self.commit(&mut rows)
+    }
+
+    /// Compares every key of the bucket and of the ledger.
+    fn list_bucket(&self) -> Result<()> {
+        self.importer.unusable.lock().clear();
+        let (mut done, mut versions, mut rows) = (String::new(), Vec::<Entry>::new(), Vec::new());
+        // Handles the collected key, and then those that only the ledger has before `next`.
+        let mut advance = |versions: &mut Vec<Entry>, next: Option<&str>, rows: &mut Rows| {
+            if let Some(first) = versions.first() {
+                done.clone_from(&first.key);
+                self.reconcile(&done, &std::mem::take(versions), rows)?;
+            }
+            let is_before = |key: &String| next.is_none_or(|next| key.as_str() < next);
+            while let Some(key) = self.ledger.next_key(&done)?.filter(is_before) {
+                self.reconcile(&key, &[], rows)?;
+                done = key;
+            }
+            anyhow::Ok(())
+        };
+        self.cluster.list(&self.cluster.s3, &mut |page| {
+            for entry in page {
+                if versions.first().is_none_or(|first| first.key != entry.key) {
+                    advance(&mut versions, Some(&entry.key), &mut rows)?;
+                }
+                versions.push(entry);
+            }
+            self.commit(&mut rows)
+        })?;
+        advance(&mut versions, None, &mut rows)?;
+        self.commit(&mut rows)
+    }
+
+    fn commit(&self, rows: &mut Rows) -> Result<()> {
+        if rows.is_empty() {
+            return Ok(());
+        }
+        // Both file systems commit their journal in order, so this sync covers the stubs.
+        crate::backing::set_times(&self.backing.staging, None, Some(Time::now()))?;
+        self.backing.staging.sync_all()?;
+        self.changed();
+        self.ledger.edit(|edit| {
+            let mut rows = rows.drain(..);
+            rows.try_for_each(|(key, tag, known)| edit.set_known(&key, &tag, known.as_ref()))
+        })
+    }
+
+    /// Finds out what became of old uploads that failed or were interrupted.
+    pub(crate) fn settle_intents(&self) -> Result<()> {
+        self.ledger.intents(&mut |page| {
+            for (key, name, intent) in page {
+                let (active, cluster) = (self.files.get(intent.file), &self.cluster);
+                let age = Duration::from_millis(now_ms().abs_diff(intent.begun_ms));
+                if age < INTENT_AGE || active.transition.is_locked() {
+                    continue;
+                }
+                if let Some(upload) = &intent.upload {
+                    cluster.wait(cluster.s3.abort_upload(&key, upload))?;
+                }
+                let _turn = self.importer.turn.lock();
+                self.reconcile_keys(vec![key.clone()])?;
+                self.ledger
+                    .edit(|edit| edit.set_intent(&key, &name, None))?;
+            }
+            Ok(())
+        })
+    }
+
+    /// Brings one key into line with its versions, which are listed from the newest.
+    fn reconcile(&self, key: &str, versions: &[Entry], rows: &mut Rows) -> Result<()> {
+        let is_reserved = key.starts_with(names::RESERVED);
+        if is_reserved && (self.config.read_only || !key.starts_with(names::FILES)) {
+            return Ok(());
+        }
+        self.importer.unusable.lock().remove(key);
+        let (known, intents) = self.ledger.of_key(key)?;
+        let mut known: BTreeMap<_, _> = known.into_iter().map(|(_, tag, row)| (tag, row)).collect();
+        let tags: Vec<String> = versions
+            .iter()
+            .map(|entry| object_of(entry).tag())
+            .collect();
+        let shown = if self.config.read_only { 1 } else { usize::MAX };
+        // A marker or another client's version hides all below it. The volume's own do not.
+        let mut is_hidden = is_reserved;
+        for (index, (entry, tag)) in versions.iter().zip(&tags).enumerate().take(shown) {
+            if entry.marker {
+                is_hidden = true;
+                continue;
+            }
+            let row = match known.remove(tag) {
+                Some(row) => {
+                    is_hidden |= !row.is_own;
+                    continue;
+                }
+                None => match self.own_upload(entry, &intents)? {
+                    Some(file) => Some(Known::new(Some(file), true)),
+                    None if std::mem::replace(&mut is_hidden, true) => {
+                        Some(Known::new(None, false))
+                    }
+                    None => self.import(entry, &tags[..index])?,
+                },
+            };
+            rows.extend(row.map(|row| (key.to_owned(), tag.clone(), Some(row))));
+        }
+        if self.config.read_only && versions.first().is_none_or(|entry| entry.marker) {
+            self.withdraw(key)?;
+        }
+        for (tag, row) in known {
+            if self.config.read_only || self.is_lost(key, &tag, &row)? {
+                rows.push((key.to_owned(), tag, None));
+            }
+        }
+        Ok(())
+    }
+
+    /// The file of which an unknown version is an upload.
+    fn own_upload(&self, entry: &Entry, intents: &[Row<Intent>]) -> Result<Option<FileId>> {
+        if intents.is_empty() {
+            return Ok(None);
+        }
+        let found = self.cluster.metadata(&object_of(entry))?;
+        let is_own = header(&found, meta::ORIGIN) == Some(&origin(self.config.id, &entry.key));
+        let mut files = intents.iter().map(|(.., intent)| intent.file);
+        let name = |file: &FileId| upload::file_name(self.config.epoch, *file);
+        Ok(files.find(|file| is_own && header(&found, meta::FILE) == Some(&name(file))))
+    }
+
+    /// Handles a known version that a listing lacks. Returns whether the ledger can forget it.
+    fn is_lost(&self, key: &str, tag: &str, known: &Known) -> Result<bool> {
+        if self.cluster.head(key, version_of(tag))?.is_some() {
+            return Ok(false);
+        }
+        let Some((found, mark)) = self.holder_of(key, tag, known)? else {
+            return Ok(true);
+        };
+        if mark.state_at(found.meta.len()) == State::Migrated {
+            let error =
+                anyhow!("the version of the stub {key:?} is gone: run `enfilade nas check`");
+            self.report("import", &error);
+            return Ok(false);
+        }
+        self.distrust(&self.files.get(found.id), &found.file, &mark.object)?;
+        Ok(true)
+    }
+
+    /// The file that names a known version, with its mark.
+    pub(crate) fn holder_of(
+        &self,
+        key: &str,
+        tag: &str,
+        known: &Known,
+    ) -> io::Result<Option<(Found, Mark)>> {
+        let found = known.file.map(|id| unless_gone(self.backing.find(id)));
+        let Some(found) = found
+            .transpose()?
+            .flatten()
+            .filter(|it| it.meta.nlink() > 0)
+        else {
+            return Ok(None);
+        };
+        let mark = Mark::read(&found.file)?.filter(|mark| mark.object.is(key, tag));
+        Ok(mark.map(|mark| (found, mark)))
+    }
+
+    /// What the tree has at the path of a key.
+    pub(crate) fn locate(&self, key: &str) -> Option<(Place, Found)> {
+        let root = self.backing.find(self.backing.root.id).ok()?;
+        let start = (Place::new(root.id, ""), root);
+        names::path_of(key)
+            .ok()?
+            .iter()
+            .try_fold(start, |(_, folder), name| {
+                let found = self.backing.child(&folder.file, name).ok()?;
+                Some((Place::new(folder.id, name), found))
+            })
+    }
+
+    /// Shows a version in the tree. `None` if its key is unusable, so that a listing tries again.
+    fn import(&self, entry: &Entry, newer: &[String]) -> Result<Option<Known>> {
+        let reason = match names::path_of(&entry.key) {
+            Err(reason) => reason,
+            Ok(_) if entry.key.ends_with('/') && entry.len > 0 => "it ends with a slash",
+            Ok(path) => match self.place(entry, &path, newer) {
+                Ok(file) => {
+                    self.metrics.count("import", entry.len);
+                    return Ok(Some(Known::new(file, false)));
+                }
+                Err(error) => match error.downcast_ref().and_then(io::Error::raw_os_error) {
+                    Some(libc::ENOTDIR | libc::EXDEV) => "a folder of its path is a file or a link",
+                    Some(libc::EFBIG | libc::EMLINK) => "it exceeds a limit of the file system",
+                    Some(libc::EEXIST) => "its name and its conflict name are taken",
+                    _ => return Err(error.context(format!("cannot import {:?}", entry.key))),
+                },
+            },
+        };
+        tracing::warn!(key = ?entry.key, reason, "an object cannot be shown as a file");
+        let mut unusable = self.importer.unusable.lock();
+        if unusable.len() < UNUSABLE_MAX {
+            unusable.insert(entry.key.clone(), reason.to_owned());
+        }
+        Ok(None)
+    }
+
+    fn place(
+        &self,
+        entry: &Entry,
+        path: &std::path::Path,
+        newer: &[String],
+    ) -> Result<Option<FileId>> {
+        let make_folders = |path| {
+            let _namespace = self.namespace.read();
+            self.backing.make_folders(path, &|place| self.moved(place))
+        };
+        if entry.key.ends_with('/') {
+            return Ok(make_folders(path).map(|_| None)?);
+        }
+        let (above, name) = path
+            .parent()
+            .zip(path.file_name())
+            .context("the path is empty")?;
+        let (folder, object) = (make_folders(above)?, object_of(entry));
+        let conflict = names::conflict(name, &object.tag());
+        let mut stub = None;
+        for name in [name, &conflict] {
+            let old = unless_gone(self.backing.child(&folder.file, name))?;
+            if let Some(old) = old.as_ref().filter(|old| old.meta.is_file())
+                && self.is_copy(old, &object)?
+            {
+                return Ok(Some(old.id));
+            }
+            let mtime = Time::from_ms(entry.modified_ms);
+            let new = stub.take().map(Ok);
+            let new =
+                new.unwrap_or_else(|| self.backing.new_stub(&folder, object.clone(), mtime))?;
+            let place = Place::new(folder.id, name);
+            let is_placed = match old {
+                Some(old) => self.replace(&place, old, &new, (&object.key, newer))?,
+                None => match stub::name(&new.file, &folder.file, name) {
+                    Err(error) if error.kind() == io::ErrorKind::AlreadyExists => false,
+                    other => other.map(|()| true)?,
+                },
+            };
+            if is_placed {
+                self.invalidate(&place);
+                if self.backing.pinned_folder(folder.id)?.is_some() {
+                    let _ = self.recalls.try_send(new.id);
+                }
+                return Ok(Some(new.id));
+            }
+            stub = Some(new);
+        }
+        Err(io::Error::from(rustix::io::Errno::EXIST).into())
+    }
+
+    /// Whether a file stands for this object. One that was never uploaded does if its bytes are
+    /// the same, as in a folder that was copied to the bucket before it became a volume.
+    fn is_copy(&self, old: &Found, object: &Object) -> Result<bool> {
+        let active = self.files.get(old.id);
+        if let Some(mark) = Mark::read(&old.file)? {
+            return Ok(mark.object.is(&object.key, &object.tag()));
+        }
+        let (Some(_transition), true) =
+            (active.transition.try_lock(), old.meta.len() == object.size)
+        else {
+            return Ok(false);
+        };
+        let (file, open) = (
+            self.backing.open(old.id, OFlags::NOATIME)?,
+            active.state.lock(),
+        );
+        if open.writers > 0 || sys::has_writer(&file)? {
+            return Ok(false);
+        }
+        let (changes, mut digest) = (open.changes, Sha256::new());
+        drop(open);
+        let read = self.cluster.download(object, &mut |piece| {
+            digest.update(piece);
+            Ok(())
+        });
+        let hash = read.and_then(|()| upload::hash(&file, object.size, &|| Ok(())));
+        let hash = hash.ok().filter(|hash| hash[..] == digest.finalize()[..]);
+        let mut open = active.state.lock();
+        if hash.is_none() || open.changes != changes {
+            return Ok(false);
+        }
+        let mark = Mark {
+            state: State::Premigrated,
+            object: Object {
+                hash,
+                ..object.clone()
+            },
+            mtime: Time::modified(&old.meta),
+        };
+        mark.write(&file)?;
+        open.is_resident = false;
+        Ok(true)
+    }
+
+    /// Puts a stub in the place of an unchanged file that has an older version of the same key.
+    fn replace(
+        &self,
+        place: &Place,
+        old: Found,
+        new: &Found,
+        (key, newer): (&str, &[String]),
+    ) -> Result<bool> {
+        let (active, staging) = (self.files.get(old.id), &self.backing.staging);
+        let (_namespace, open) = (self.namespace.write(), active.state.lock());
+        let now = unless_gone(self.backing.at(place))?;
+        let Some(now) = now.filter(|now| now.id == old.id && now.meta.is_file()) else {
+            return Ok(false);
+        };
+        let is_older = |mark: &Mark| mark.object.key == key && !newer.contains(&mark.object.tag());
+        let mark = Mark::read(&now.file)?.filter(is_older);
+        let is_changed = state_of(mark.as_ref(), &now.meta) == State::Resident;
+        if is_changed || open.writers > 0 || now.meta.nlink() > 1 {
+            return Ok(false);
+        }
+        let mut kept = Attributes::read(&now.file)?;
+        // Another client's bytes must not run with the rights of the old file.
+        kept.mode &= 0o1777;
+        kept.extended
+            .retain(|(name, _)| name != b"security.capability");
+        (kept.atime, kept.mtime) = (Time::modified(&new.meta), Time::modified(&new.meta));
+        kept.write(&new.file)?;
+        let _ = rustix::fs::unlinkat(staging, INCOMING, AtFlags::empty());
+        stub::name(&new.file, staging, INCOMING)?;
+        let folder = self.backing.open(place.folder, OFlags::PATH)?;
+        rustix::fs::renameat(staging, INCOMING, folder, &place.name)?;
+        self.nodes.keep(old, true);
+        Ok(true)
+    }
+
+    /// Removes the file of a deleted key from a read-only volume, and the folders that it empties.
+    fn withdraw(&self, mut key: &str) -> Result<()> {
+        while let Some((place, found)) = self.locate(key) {
+            let (folder, is_folder) = (self.backing.find(place.folder)?, found.meta.is_dir());
+            let is_shown =
+                !is_folder && Mark::read(&found.file)?.is_some_and(|it| it.object.key == key);
+            let flags = if is_folder {
+                AtFlags::REMOVEDIR
+            } else {
+                AtFlags::empty()
+            };
+            if !(is_folder || is_shown)
+                || rustix::fs::unlinkat(folder.file, &place.name, flags).is_err()
+            {
+                break;
+            }
+            self.nodes.keep(found, true);
+            self.invalidate(&place);
+            key = key
+                .trim_end_matches('/')
+                .rsplit_once('/')
+                .map_or("", |(above, _)| above);
+        }
+        Ok(())
+    }
+}

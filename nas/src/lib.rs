@@ -1,0 +1,53 @@
+//! A NAS volume: a FUSE overlay over a folder on XFS or ext4, whose cold files live in a bucket.
+//!
+//! The crate reaches the cluster only over S3 and the admin API. It is internal to the binary.
+//! Its functions block, and must not run on a thread of the async runtime.
+//! docs/internals/nas.md gives the states, the formats and the rules.
+
+mod backing;
+mod bucket;
+mod catalog;
+mod config;
+pub mod control;
+mod daemon;
+mod file;
+mod fuse;
+mod import;
+mod ledger;
+mod mark;
+mod metrics;
+mod migrate;
+mod names;
+mod nodes;
+mod parallel;
+mod pending;
+mod restore;
+mod space;
+mod stream;
+mod stub;
+mod survey;
+mod sys;
+mod upload;
+mod volume;
+mod walk;
+
+pub use self::bucket::{AdminApi, Cluster, Marker};
+pub use self::config::{Config, Folder, Settings};
+pub use self::daemon::{Daemon, Stopper};
+pub use self::restore::{Restored, restore};
+
+/// Runs the parsers on arbitrary input, for the fuzzer.
+#[doc(hidden)]
+pub fn fuzz(input: &[u8]) {
+    use std::path::Component;
+    if let Ok(mark) = mark::Mark::decode(input) {
+        assert_eq!(mark::Mark::decode(&mark.encode()).ok(), Some(mark));
+    }
+    let _ = catalog::decode(input, &mut |_| Ok(()));
+    let _ = fuse::with_offline_flag(input.to_vec(), true);
+    if let Ok(path) = names::path_of(&String::from_utf8_lossy(input)) {
+        let mut parts = path.components();
+        assert!(parts.all(|part| matches!(part, Component::Normal(_))));
+        assert!(!path.starts_with(backing::STATE));
+    }
+}

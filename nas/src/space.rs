@@ -1,0 +1,273 @@
+//! Keeps the backing file system below its high watermark, by migrating the coldest files.
+
+use std::collections::BinaryHeap;
+use std::fs::{self, File};
+use std::io;
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::SeqCst};
+use std::time::{Duration, Instant};
+
+use anyhow::Result;
+use rustix::fs::FallocateFlags;
+use rustix::io::Errno;
+
+use crate::backing::{FileId, Place};
+use crate::mark::Time;
+use crate::migrate::{STUB_BYTES, allocated};
+use crate::parallel::{self, WORKERS};
+use crate::upload::Busy;
+use crate::volume::Volume;
+use crate::walk::{Visit, has_pin};
+
+/// The longest wait of a create or a writable open. SMB clients give up after 60 seconds.
+const WRITER_WAIT: Duration = Duration::from_secs(30);
+
+/// The longest wait of a recall for space.
+const RECALL_WAIT: Duration = Duration::from_secs(300);
+
+/// After this wait for a metadata backup, writers no longer wait for space.
+const BACKUP_WAIT: Duration = Duration::from_secs(60);
+
+const POLL: Duration = Duration::from_millis(20);
+
+/// The candidates that one walk keeps, and those that move together.
+const CANDIDATES_MAX: usize = 200_000;
+pub(crate) const BATCH_MAX: usize = 4096;
+
+/// A batch ends after so many consecutive failures.
+const FAILURES_MAX: u32 = 8;
+
+/// A file that is deleted when the file system is full, so that the ledger and marks can grow.
+const BALLAST: &str = "ballast";
+const BALLAST_MAX: u64 = 256 << 20;
+
+#[derive(Default)]
+pub(crate) struct Space {
+    /// The bytes that recalls are about to write.
+    reserved: AtomicU64,
+    /// Whether the last attempt freed nothing, so that waiting is pointless.
+    is_stuck: AtomicBool,
+    /// Set to end the pause after such an attempt.
+    is_wanted: AtomicBool,
+}
+
+/// A file that could migrate. The coldest is the least.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Candidate {
+    pub(crate) used: Time,
+    id: FileId,
+    bytes: u64,
+    place: Place,
+}
+
+impl Candidate {
+    pub(crate) fn of(entry: &Visit) -> Option<Self> {
+        let meta = &entry.found.meta;
+        let bytes = allocated(meta);
+        (bytes > STUB_BYTES && meta.len() > 0 && !entry.is_pinned()).then(|| Self {
+            used: Time::used(meta),
+            id: entry.found.id,
+            bytes,
+            place: entry.place.clone(),
+        })
+    }
+}
+
+/// Space that is promised to a recall.
+pub(crate) struct Reservation<'a> {
+    space: &'a Space,
+    left: u64,
+}
+
+impl Reservation<'_> {
+    pub(crate) fn consume(&mut self, bytes: u64) {
+        let bytes = bytes.min(self.left);
+        self.left -= bytes;
+        self.space.reserved.fetch_sub(bytes, SeqCst);
+    }
+}
+
+impl Drop for Reservation<'_> {
+    fn drop(&mut self) {
+        self.consume(u64::MAX);
+    }
+}
+
+impl Volume {
+    /// The bytes by which the fill, with `more` and all reservations, exceeds a watermark.
+    pub(crate) fn excess(&self, percent: u8, more: u64) -> u64 {
+        self.backing.capacity().map_or(0, |capacity| {
+            let used = capacity.total - capacity.available + self.space.reserved.load(SeqCst);
+            (used + more).saturating_sub(capacity.total / 100 * u64::from(percent))
+        })
+    }
+
+    /// Whether a new writer should wait for space.
+    pub(crate) fn is_short_of_space(&self) -> bool {
+        !self.space.is_stuck.load(SeqCst) && self.excess(self.settings.high, 0) > 0
+    }
+
+    pub(crate) fn await_space(&self) {
+        self.metrics.waits.inc();
+        let deadline = Instant::now() + WRITER_WAIT;
+        while self.is_short_of_space() && Instant::now() < deadline {
+            std::thread::sleep(POLL);
+        }
+    }
+
+    /// Waits until `bytes` fit. Fails with `ENOSPC` instead of filling the file system.
+    pub(crate) fn reserve(&self, bytes: u64) -> io::Result<Reservation<'_>> {
+        let space = &self.space;
+        if bytes > self.backing.capacity()?.total {
+            return Err(Errno::NOSPC.into());
+        }
+        space.reserved.fetch_add(bytes, SeqCst);
+        let reservation = Reservation { space, left: bytes };
+        let (deadline, fits) = (Instant::now() + RECALL_WAIT, || self.excess(100, 0) == 0);
+        if !fits() {
+            space.is_wanted.store(true, SeqCst);
+        }
+        let may_improve = || space.is_wanted.load(SeqCst) || !space.is_stuck.load(SeqCst);
+        while !fits() && may_improve() && Instant::now() < deadline {
+            std::thread::sleep(POLL);
+        }
+        match self.backing.capacity()?.available > bytes {
+            true => Ok(reservation),
+            false => Err(Errno::NOSPC.into()),
+        }
+    }
+
+    /// Frees space whenever the fill is above the high watermark, until the process ends.
+    pub(crate) fn keep_space(&self) -> Result<()> {
+        let (space, mut candidates) = (&self.space, Vec::new());
+        let (mut retry, mut pause) = (Instant::now(), Duration::ZERO);
+        loop {
+            std::thread::sleep(5 * POLL);
+            let is_wanted = space.is_wanted.load(SeqCst);
+            if is_wanted {
+                space.is_stuck.store(false, SeqCst);
+                space.is_wanted.store(false, SeqCst);
+            }
+            if self.excess(self.settings.high, 0) == 0 {
+                space.is_stuck.store(false, SeqCst);
+                (retry, pause) = (Instant::now(), Duration::ZERO);
+                self.keep_ballast(true);
+            } else if is_wanted || Instant::now() >= retry {
+                let began = Instant::now();
+                let freed = self.free(&mut candidates);
+                let freed = freed.inspect_err(|error| self.report("migrate", error));
+                let is_stuck = freed.is_err() || self.excess(self.settings.high, 0) > 0;
+                space.is_stuck.store(is_stuck, SeqCst);
+                // A fruitless walk of a large tree must not run all the time.
+                pause = (2 * pause).clamp(Duration::from_millis(250), Duration::from_secs(5));
+                retry = Instant::now() + pause.max(began.elapsed().min(Duration::from_secs(60)));
+                if !is_stuck {
+                    retry = Instant::now();
+                }
+            }
+        }
+    }
+
+    /// Creates the ballast, or deletes it.
+    pub(crate) fn keep_ballast(&self, is_wanted: bool) {
+        let path = self.backing.state(BALLAST);
+        if !is_wanted {
+            drop(fs::remove_file(path));
+        } else if let (Ok(file), Ok(space)) = (File::create_new(path), self.backing.capacity()) {
+            let len = (space.total / 50).min(BALLAST_MAX);
+            if self.excess(self.settings.high, len) > 0
+                || rustix::fs::fallocate(file, FallocateFlags::empty(), 0, len).is_err()
+            {
+                self.keep_ballast(false);
+            }
+        }
+    }
+
+    /// Migrates files until the low watermark is reached, or a new walk frees nothing.
+    fn free(&self, candidates: &mut Vec<Candidate>) -> Result<()> {
+        let mut may_walk = true;
+        loop {
+            let mut wanted = self.excess(self.settings.low, 0);
+            if wanted == 0 || self.is_detaching() || (candidates.is_empty() && !may_walk) {
+                return Ok(());
+            }
+            if candidates.is_empty() {
+                (*candidates, may_walk) = (self.coldest()?, false);
+            }
+            let mut batch = Vec::new();
+            while let Some(next) = candidates.pop_if(|_| wanted > 0 && batch.len() < BATCH_MAX) {
+                wanted = wanted.saturating_sub(next.bytes);
+                batch.push(next);
+            }
+            may_walk |= self.release(&batch)? > 0;
+        }
+    }
+
+    /// The coldest files, the coldest last.
+    fn coldest(&self) -> Result<Vec<Candidate>> {
+        let mut coldest = BinaryHeap::new();
+        self.backing.walk_files(&mut |entry| {
+            coldest.extend(Candidate::of(&entry));
+            if coldest.len() > CANDIDATES_MAX {
+                coldest.pop();
+            }
+            Ok(())
+        })?;
+        Ok(coldest.into_sorted_vec().into_iter().rev().collect())
+    }
+
+    /// Uploads and migrates the candidates that are still cold. Returns how many it has freed.
+    pub(crate) fn release(&self, batch: &[Candidate]) -> Result<u32> {
+        let is_unchanged = |one: &&Candidate| {
+            let found = self
+                .backing
+                .at(&one.place)
+                .ok()
+                .filter(|found| found.id == one.id);
+            found.is_some_and(|found| Time::used(&found.meta) <= one.used && !has_pin(&found.file))
+                && matches!(self.backing.pinned_folder(one.place.folder), Ok(None))
+        };
+        let (failures, freed) = (AtomicU32::new(0), AtomicU32::new(0));
+        let tolerate = |result: Result<()>| match result {
+            Err(error) if error.is::<Busy>() => Ok(()),
+            Err(error) if failures.fetch_add(1, SeqCst) >= FAILURES_MAX => Err(error),
+            Err(error) => {
+                self.report("migrate", &error);
+                Ok(())
+            }
+            Ok(()) => {
+                failures.store(0, SeqCst);
+                Ok(())
+            }
+        };
+        let cold = || batch.iter().filter(is_unchanged);
+        let each = |step: &(dyn Fn(&Candidate) -> Result<()> + Sync)| {
+            failures.store(0, SeqCst);
+            parallel::each(WORKERS, cold(), |one| {
+                if self.excess(99, 0) > 0 {
+                    self.keep_ballast(false);
+                }
+                tolerate(step(one))
+            })
+        };
+        let migrate = |one: &Candidate| {
+            self.migrate(one.id, BACKUP_WAIT)?;
+            let after = self
+                .backing
+                .find(one.id)
+                .map(|found| allocated(&found.meta));
+            if after.is_ok_and(|after| after < one.bytes) {
+                freed.fetch_add(1, SeqCst);
+                self.space.is_stuck.store(false, SeqCst);
+            }
+            Ok(())
+        };
+        // What is uploaded already goes first. The rest is uploaded together, for one backup.
+        each(&migrate)?;
+        let uploaded = each(&|one| self.upload(one.id, Some(&one.place)));
+        each(&migrate)?;
+        match freed.into_inner() {
+            0 => uploaded.map(|()| 0),
+            freed => Ok(freed),
+        }
+    }
+}

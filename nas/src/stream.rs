@@ -1,0 +1,225 @@
+//! Reads of a stub: ranges of its version, with read-ahead that grows while they are sequential.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use enfilade_remote::RemoteError;
+use futures::future::{BoxFuture, Shared};
+use futures::{FutureExt as _, TryStreamExt as _};
+use parking_lot::Mutex;
+use tokio::sync::{Semaphore, SemaphorePermit};
+
+use crate::bucket::{self, Cluster};
+use crate::mark::Object;
+
+const SPAN_MIN: u64 = 256 << 10;
+const SPAN_MAX: u64 = 8 << 20;
+
+/// The spans that are requested beyond the one being read.
+const AHEAD: usize = 3;
+
+/// The spans that one file keeps.
+const SPANS_MAX: usize = 16;
+
+/// A read fails after this time. SMB clients give up after 60 seconds.
+const DEADLINE: Duration = Duration::from_secs(25);
+
+/// A span is dropped after this time without a read.
+const IDLE: Duration = Duration::from_secs(10);
+
+/// The bytes of read-ahead of all files together.
+static READ_AHEAD: Semaphore = Semaphore::const_new(192 << 20);
+
+type Download = Shared<BoxFuture<'static, Result<Arc<Vec<Bytes>>, RemoteError>>>;
+
+/// A range that one request fetches.
+struct Span {
+    range: Range<u64>,
+    data: Download,
+    used: Instant,
+    /// The bytes that reads have asked of it.
+    taken: u64,
+    _memory: Option<SemaphorePermit<'static>>,
+}
+
+#[derive(Default)]
+struct Spans {
+    all: Vec<Span>,
+    /// The bytes that were read.
+    read: u64,
+}
+
+pub(crate) struct Stream {
+    pub(crate) object: Arc<Object>,
+    spans: Mutex<Spans>,
+}
+
+impl Stream {
+    pub(crate) fn new(object: Object) -> Arc<Self> {
+        Arc::new(Self {
+            object: Arc::new(object),
+            spans: Mutex::default(),
+        })
+    }
+
+    pub(crate) fn is_mostly_read(&self) -> bool {
+        self.spans.lock().read > self.object.size / 2
+    }
+
+    pub(crate) fn drop_idle_spans(&self) {
+        self.spans
+            .lock()
+            .all
+            .retain(|span| span.used.elapsed() < IDLE);
+    }
+
+    /// Starts a read. Its result is the whole range up to the end of the file, or an error.
+    pub(crate) fn read(
+        &self,
+        cluster: &Cluster,
+        offset: u64,
+        len: u32,
+    ) -> impl Future<Output = Result<Vec<u8>, RemoteError>> + use<> {
+        let end = offset.saturating_add(len.into()).min(self.object.size);
+        let mut spans = self.spans.lock();
+        spans.read += end.saturating_sub(offset);
+        spans
+            .all
+            .retain(|span| !matches!(span.data.peek(), Some(Err(_))));
+        let (mut parts, mut at) = (Vec::new(), offset);
+        while at < end {
+            let found = spans.all.iter().position(|span| span.range.contains(&at));
+            let index = found.unwrap_or_else(|| {
+                let range = self.gap(&spans, at, (end - at).max(SPAN_MIN));
+                spans.all.push(self.fetch(cluster, range, None));
+                spans.all.len() - 1
+            });
+            let span = &mut spans.all[index];
+            let (range, stop) = (span.range.clone(), span.range.end.min(end));
+            (span.used, span.taken) = (Instant::now(), span.taken + stop - at);
+            parts.push((span.data.clone(), at - range.start..stop - range.start));
+            if span.taken > SPAN_MIN / 2 {
+                self.read_ahead(cluster, &mut spans, range);
+            }
+            at = stop;
+        }
+        spans.trim(offset);
+        async move {
+            let mut data = Vec::with_capacity(end.saturating_sub(offset) as usize);
+            for (download, range) in parts {
+                copy(&download.await?, range, &mut data);
+            }
+            Ok(data)
+        }
+    }
+
+    /// The range of up to `len` bytes from `start` that no span has.
+    fn gap(&self, spans: &Spans, start: u64, len: u64) -> Range<u64> {
+        let starts = spans.all.iter().map(|span| span.range.start);
+        let next = starts.filter(|other| *other > start).min();
+        start..(start + len).min(next.unwrap_or(self.object.size))
+    }
+
+    fn read_ahead(&self, cluster: &Cluster, spans: &mut Spans, mut last: Range<u64>) {
+        // A short read, as for a preview, must not fetch many times its size.
+        let depth = if last.end - last.start > 4 * SPAN_MIN {
+            AHEAD
+        } else {
+            1
+        };
+        for _ in 0..depth {
+            if let Some(next) = spans
+                .all
+                .iter_mut()
+                .find(|span| span.range.contains(&last.end))
+            {
+                (last, next.used) = (next.range.clone(), Instant::now());
+                continue;
+            }
+            let len = (2 * (last.end - last.start)).clamp(SPAN_MIN, SPAN_MAX);
+            last = self.gap(spans, last.end, len);
+            let memory = READ_AHEAD.try_acquire_many((last.end - last.start) as u32);
+            let Some(memory) = memory.ok().filter(|_| !last.is_empty()) else {
+                return;
+            };
+            spans
+                .all
+                .push(self.fetch(cluster, last.clone(), Some(memory)));
+        }
+    }
+
+    fn fetch(
+        &self,
+        cluster: &Cluster,
+        range: Range<u64>,
+        memory: Option<SemaphorePermit<'static>>,
+    ) -> Span {
+        let (s3, object, wanted) = (cluster.s3.clone(), Arc::clone(&self.object), range.clone());
+        let download = async move {
+            let pieces = bucket::get(&s3, &object, wanted.clone()).await?;
+            let pieces: Vec<Bytes> = pieces.try_collect().await?;
+            let len: usize = pieces.iter().map(Bytes::len).sum();
+            match len as u64 == wanted.end - wanted.start {
+                true => Ok(Arc::new(pieces)),
+                false => Err(RemoteError::Changed("the object ends early".to_owned())),
+            }
+        };
+        let task = cluster
+            .runtime
+            .spawn(async { tokio::time::timeout(DEADLINE, download).await });
+        let data = task.map(|result| match result {
+            Ok(Ok(result)) => result,
+            _ => Err(RemoteError::Unavailable(
+                "the cluster did not respond in time".to_owned(),
+            )),
+        });
+        Span {
+            range,
+            data: data.boxed().shared(),
+            used: Instant::now(),
+            taken: 0,
+            _memory: memory,
+        }
+    }
+}
+
+impl Spans {
+    /// Drops the spans that a sequential reader has left behind, and the oldest beyond the limit.
+    fn trim(&mut self, offset: u64) {
+        let is_spent = |span: &Span| span.taken >= span.range.end - span.range.start;
+        self.all
+            .retain(|span| !is_spent(span) || span.range.contains(&offset));
+        if self.all.len() > SPANS_MAX {
+            self.all.sort_by_key(|span| std::cmp::Reverse(span.used));
+            self.all.truncate(SPANS_MAX);
+        }
+    }
+}
+
+/// Appends a range of the concatenated pieces.
+fn copy(pieces: &[Bytes], range: Range<u64>, to: &mut Vec<u8>) {
+    let (mut skip, mut left) = (range.start as usize, (range.end - range.start) as usize);
+    for piece in pieces {
+        let rest = piece.get(skip..).unwrap_or_default();
+        let part = &rest[..rest.len().min(left)];
+        to.extend_from_slice(part);
+        (skip, left) = (skip.saturating_sub(piece.len()), left - part.len());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_range_of_uneven_pieces_is_copied_exactly() {
+        let pieces = ["ab", "", "c", "defg"].map(Bytes::from);
+        for (start, end) in (0..=7).flat_map(|start| (start..=7).map(move |end| (start, end))) {
+            let mut data = Vec::new();
+            copy(&pieces, start as u64..end as u64, &mut data);
+            assert_eq!(data, b"abcdefg"[start..end]);
+        }
+    }
+}

@@ -1,0 +1,194 @@
+#!/usr/bin/env python3
+"""Measures a NAS volume beside plain XFS, a direct GET, s3fs and `rclone mount`.
+
+    bench-nas.py ENFILADE speed RCLONE
+    bench-nas.py ENFILADE memory [FILES]
+
+Needs root, boto3, xfsprogs, Samba, smbclient, s3fs and curl. It starts a temporary cluster on
+loopback, and puts the volume and the plain folder on one XFS image. The sides take turns.
+"""
+
+import os
+import re
+import socket
+import statistics
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
+from functools import partial
+from pathlib import Path
+
+import boto3
+
+USER, SECRET, MIB, ROUNDS = "benchroot", "benchpassword", 1024, 5
+ENVIRONMENT = os.environ | {
+    **dict.fromkeys(["ENFILADE_ROOT_USER", "AWS_ACCESS_KEY_ID", "AWSACCESSKEYID"], USER),
+    **dict.fromkeys(["ENFILADE_ROOT_PASSWORD", "AWS_SECRET_ACCESS_KEY"], SECRET),
+    "AWSSECRETACCESSKEY": SECRET,
+    "ENFILADE_LOG": "error",
+    "AWS_EC2_METADATA_DISABLED": "true",
+}
+
+
+def free_port() -> int:
+    with socket.create_server(("127.0.0.1", 0)) as free:
+        return int(free.getsockname()[1])
+
+
+def run(*words: object) -> None:
+    subprocess.run(list(map(str, words)), env=ENVIRONMENT, stdout=subprocess.DEVNULL, check=True)
+
+
+def listens(port: int) -> bool:
+    with socket.socket() as client:
+        return client.connect_ex(("127.0.0.1", port)) == 0
+
+
+@contextmanager
+def serving(is_ready: Callable[[], bool], *words: object) -> Iterator[int]:
+    """Runs a server until the block ends, and gives its process id."""
+    command, null = list(map(str, words)), subprocess.DEVNULL
+    with subprocess.Popen(
+        command, env=ENVIRONMENT, stdin=null, stdout=null, start_new_session=True
+    ) as process:
+        try:
+            while not is_ready():
+                if process.poll() is not None:
+                    sys.exit(f"{command[0]} has ended")
+                time.sleep(0.1)
+            yield process.pid
+        finally:
+            process.terminate()
+
+
+def compare(title: str, sides: dict[str, Callable[[], None]], before: Callable[[], None]) -> None:
+    """Prints the median time of each side, and the speed of the first relative to it."""
+    times: dict[str, list[float]] = {name: [] for name in sides}
+    for _ in range(ROUNDS):
+        for name, work in sides.items():
+            before()
+            began = time.monotonic()
+            work()
+            times[name].append(time.monotonic() - began)
+    own = next(iter(times.values()))
+    print(title)
+    for name, other in times.items():
+        ratio = statistics.median(theirs / ours for ours, theirs in zip(own, other, strict=True))
+        print(f"  {name:14}{statistics.median(other):7.2f} s   volume at {ratio:.2f}", flush=True)
+
+
+def read(path: Path) -> None:
+    run("dd", f"if={path}", "of=/dev/null", "bs=1M", "status=none")
+
+
+def write(path: Path) -> None:
+    run("dd", "if=/dev/zero", f"of={path}", "bs=1M", f"count={MIB}", "conv=fsync", "status=none")
+
+
+def resident(mount: Path, plain: Path) -> None:
+    def clear() -> None:
+        for path in files.values():
+            path.unlink(missing_ok=True)
+        os.sync()
+
+    files = {"volume": mount / "large", "XFS": plain / "large"}
+    compare("write and sync 1 GiB", {k: partial(write, v) for k, v in files.items()}, clear)
+    write(files["volume"])
+    compare("read 1 GiB, cached", {k: partial(read, v) for k, v in files.items()}, lambda: None)
+    clear()
+
+
+def small_files(mount: Path, plain: Path, folder: Path) -> None:
+    port, samba, frames = free_port(), folder / "samba", folder / "frames"
+    for path in (samba, frames):
+        path.mkdir()
+    for number in range(500):
+        (frames / f"{number:04}.exr").write_bytes(os.urandom(16384))
+    places = ["private dir", "ncalrpc dir"]
+    places += [f"{name} directory" for name in ("lock", "state", "cache", "pid")]
+    lines = ["[global]", *(f"{name} = {samba}" for name in places), f"log file = {samba}/log"]
+    lines += [f"smb ports = {port}", "interfaces = lo", "bind interfaces only = yes"]
+    lines += ["map to guest = bad user", "guest account = root", "guest ok = yes", "writable = yes"]
+    lines += ["vfs objects = streams_xattr acl_xattr", "[volume]", f"path = {mount}"]
+    (samba / "smb.conf").write_text("\n".join([*lines, "[XFS]", f"path = {plain}", ""]))
+
+    def put(share: str) -> None:
+        name = time.monotonic_ns()
+        script = f"prompt; lcd {frames}; mkdir {name}; cd {name}; mput *"
+        command = ["smbclient", f"//127.0.0.1/{share}", "-N", "-p", str(port), "-c", script]
+        subprocess.run(command, capture_output=True, check=True)
+
+    smbd = ["/usr/sbin/smbd", "--foreground", "--no-process-group", "-s", samba / "smb.conf"]
+    with serving(partial(listens, port), *smbd):
+        sides: dict[str, Callable[[], None]] = {k: partial(put, k) for k in ("volume", "XFS")}
+        compare("put 500 files of 16 KiB over SMB", sides, os.sync)
+
+
+def streaming(mount: Path, folder: Path, endpoint: str, rclone: str) -> None:
+    keys = {"aws_access_key_id": USER, "aws_secret_access_key": SECRET}
+    s3 = boto3.client("s3", "us-east-1", endpoint_url=endpoint, **keys)
+    s3.put_object(Bucket="bench", Key="cold", Body=os.urandom(MIB << 20))
+    url = s3.generate_presigned_url("get_object", {"Bucket": "bench", "Key": "cold"})
+    remote = f":s3,provider=Other,env_auth,endpoint='{endpoint}':bench"
+    peers = {name: folder / name for name in ("s3fs", "rclone")}
+    with ExitStack() as stack:
+        for path in peers.values():
+            path.mkdir()
+        options = f"url={endpoint},use_path_request_style,tmpdir={folder}"
+        s3fs = ["s3fs", "bench", peers["s3fs"], "-f", "-o", options]
+        stack.enter_context(serving(peers["s3fs"].is_mount, *s3fs))
+        command = [rclone, "mount", "--config=", remote, peers["rclone"]]
+        stack.enter_context(serving(peers["rclone"].is_mount, *command))
+        # An open stub is not recalled, however often it is read.
+        stack.enter_context((mount / "cold").open("rb"))
+        sides: dict[str, Callable[[], None]] = {
+            "volume": partial(read, mount / "cold"),
+            "direct GET": partial(run, "curl", "--fail", "--silent", url),
+            **{name: partial(read, path / "cold") for name, path in peers.items()},
+        }
+        compare("stream 1 GiB", sides, lambda: None)
+
+
+def memory(mount: Path, pid: int, count: int) -> None:
+    """The worst case: the kernel remembers every file, and each waits for its upload."""
+    for number in range(count):
+        if number % 1000 == 0:
+            (folder := mount / f"shot-{number // 1000}").mkdir()
+        os.mknod(folder / f"frame-{number:07}.exr")
+    status = Path(f"/proc/{pid}/status").read_text()
+    peak = int(re.findall(r"VmHWM:\s*(\d+)", status)[0]) >> 10
+    print(f"{count} files: the daemon's peak memory is {peak} MiB")
+
+
+def main(enfilade: str, mode: str, *more: str) -> None:
+    with ExitStack() as stack:
+        folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
+        disk, mount, s3, admin = folder / "disk", folder / "mount", free_port(), free_port()
+        disk.mkdir()
+        run("truncate", "-s", "8G", folder / "image")
+        run("/usr/sbin/mkfs.xfs", "-q", folder / "image")
+        run("mount", "-o", "loop", folder / "image", disk)
+        stack.callback(run, "umount", "-l", disk)
+        ports = ["--s3", f"127.0.0.1:{s3}", "--admin", f"127.0.0.1:{admin}"]
+        up = [enfilade, "up", "--data", folder / "data", *ports]
+        stack.enter_context(serving(partial(listens, s3), *up))
+        ENVIRONMENT["ENFILADE_ADMIN"] = f"http://127.0.0.1:{admin}"
+        run(enfilade, "nas", "init", "bench", "--backing", disk / "volume")
+        daemon = [enfilade, "nas", "mount", disk / "volume", mount, "--idle=1h", "--supervised"]
+        pid = stack.enter_context(serving(mount.is_mount, *daemon))
+        if mode == "memory":
+            memory(mount, pid, int(more[0]) if more else 1_000_000)
+            return
+        (disk / "plain").mkdir()
+        resident(mount, disk / "plain")
+        small_files(mount, disk / "plain", folder)
+        streaming(mount, folder, f"http://127.0.0.1:{s3}", *more)
+
+
+if __name__ == "__main__":
+    if len(sys.argv) < 3 or sys.argv[2] not in ("speed", "memory"):
+        sys.exit(__doc__)
+    main(*sys.argv[1:])

@@ -1,0 +1,57 @@
+//! The NAS volumes of a bucket.
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+/// A volume that shows the objects of a bucket as files.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct NasVolume {
+    /// Its id, below 2^53.
+    pub volume: u64,
+    /// Each restore raises it, and so fences the former server.
+    pub epoch: u32,
+    /// The name of its user, in the bucket's account.
+    pub user: String,
+    /// Whether it stores its files in the bucket. Otherwise it only reads.
+    pub attached: bool,
+}
+
+/// A request that names a volume.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct NasRequest {
+    /// The volume's id.
+    pub volume: u64,
+    /// For `changes`: the `positions` of a response that the volume has applied.
+    #[serde(default)]
+    pub acknowledge: Vec<NasPosition>,
+    /// For `backup`: starts a metadata backup unless one began within this many milliseconds.
+    #[serde(default)]
+    pub max_age_ms: Option<u64>,
+}
+
+/// A position in the changes of one partition.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct NasPosition {
+    pub partition: u32,
+    pub sequence: u64,
+    /// The changes that a full queue has dropped. The volume must list the bucket.
+    pub dropped: u64,
+}
+
+/// The next keys that others have changed.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct NasChanges {
+    /// The cluster's incarnation, which each restore changes.
+    pub incarnation: u32,
+    pub keys: Vec<String>,
+    pub positions: Vec<NasPosition>,
+}
+
+/// The newest metadata backup.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct NasBackup {
+    /// The milliseconds since it began; `null` if there is none, or the cluster is recovering.
+    pub age_ms: Option<u64>,
+}

@@ -1,0 +1,136 @@
+//! The commands that a mounted volume runs, with their progress and results.
+
+use std::fmt::Write as _;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use clap::Args;
+use enfilade_nas::control::{self, Command, Event, Health, Report};
+use enfilade_placement::units::ByteSize;
+use indicatif::{ProgressBar, ProgressStyle};
+use serde_json::json;
+
+use crate::commands::{say, say_if_open};
+use crate::render::{printable, printable_json};
+
+/// The failures that `--json` lists. The count includes all.
+const PROBLEMS_MAX: usize = 10_000;
+
+/// A path in a mounted volume.
+#[derive(Debug, Args)]
+pub struct PathArgs {
+    /// The mount point of a volume, or a file or folder below it.
+    path: PathBuf,
+    /// Prints JSON.
+    #[arg(long)]
+    json: bool,
+}
+
+impl PathArgs {
+    pub(super) fn run(&self, command: Command) -> Result<()> {
+        let root = control::mount_point(&self.path).unwrap_or_default();
+        let style = "{prefix:8} [{bar:30}] {bytes}/{total_bytes} {bytes_per_sec}, {msg}";
+        let style = ProgressStyle::with_template(style)?.progress_chars("=> ");
+        let bar = if self.json {
+            ProgressBar::hidden()
+        } else {
+            ProgressBar::new(0)
+        };
+        let (bar, mut problems, mut is_open) = (bar.with_style(style), Vec::new(), true);
+        let is_search = matches!(command, Command::Find(_));
+        let report = control::call(&self.path, command, &mut |event| {
+            match event {
+                Event::Progress(stage, done, total) => {
+                    bar.set_prefix(stage);
+                    bar.set_message(format!("{} of {} files", done.files, total.files));
+                    bar.set_length(total.bytes);
+                    bar.set_position(done.bytes);
+                }
+                Event::Problem(path, error) => {
+                    let path = root.join(path).to_string_lossy().into_owned();
+                    bar.suspend(|| eprintln!("{}", printable(&format!("{path}: {error}"))));
+                    if problems.len() < PROBLEMS_MAX {
+                        problems.push(json!({"path": path, "error": error}));
+                    }
+                }
+                Event::Match(path, mut object) => {
+                    let path = root.join(path).to_string_lossy().into_owned();
+                    let mut line = printable(&path);
+                    if self.json {
+                        object["path"] = path.into();
+                        line = printable_json(&object.to_string()).to_string();
+                    }
+                    is_open = say_if_open(&format!("{line}\n"))?;
+                    ensure!(is_open, "the output was closed");
+                }
+            }
+            Ok(())
+        });
+        bar.finish_and_clear();
+        if is_search {
+            return if is_open { report.map(drop) } else { Ok(()) };
+        }
+        let report = report?;
+        if self.json {
+            let mut value = serde_json::to_value(&report)?;
+            value["problems"] = problems.into();
+            say(&format!("{}\n", printable_json(&format!("{value:#}"))))?;
+        } else {
+            say(&render(&report))?;
+        }
+        let failed = report.files.get("failed").map_or(0, |count| count.files);
+        ensure!(
+            failed == 0,
+            "the command failed for {failed} files; the causes are above"
+        );
+        Ok(())
+    }
+}
+
+fn render(report: &Report) -> String {
+    let mut lines = Vec::new();
+    for (label, count) in &report.files {
+        let size = ByteSize::bytes(count.bytes).to_string();
+        lines.push(format!("{label:16}{:>10} files  {size:>10}", count.files));
+    }
+    if lines.is_empty() {
+        lines.push("no files".to_owned());
+    }
+    let object = report.object.iter().flatten();
+    lines.extend(object.map(|(name, value)| format!("{name:16}{value}")));
+    lines.extend(report.volume.iter().flat_map(health));
+    lines.extend(report.notes.iter().cloned());
+    lines.iter().fold(String::new(), |mut text, line| {
+        let _ = writeln!(text, "{}", printable(line));
+        text
+    })
+}
+
+fn health(volume: &Health) -> Vec<String> {
+    let age = |seconds| humantime::format_duration(Duration::from_secs(seconds));
+    let [used, total] = [volume.used_bytes, volume.total_bytes].map(ByteSize::bytes);
+    let mut lines = vec![
+        String::new(),
+        format!(
+            "Bucket     {}: {}",
+            volume.bucket,
+            volume.fault.as_deref().unwrap_or("connected")
+        ),
+        format!("Space      {used} of {total} used"),
+        match volume.pending_files {
+            0 => "Uploads    none pending".to_owned(),
+            files => format!(
+                "Uploads    {files} pending, the oldest for {}",
+                age(volume.data_age_seconds)
+            ),
+        },
+        match volume.names_age_seconds {
+            0 => "Catalog    current".to_owned(),
+            seconds => format!("Catalog    lacks the changes of the last {}", age(seconds)),
+        },
+    ];
+    let unusable = volume.unusable_keys.iter();
+    lines.extend(unusable.map(|(key, reason)| format!("No file    for the key {key}: {reason}")));
+    lines
+}
