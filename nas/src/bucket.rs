@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Context as _, Result, ensure};
 use bytes::Bytes;
 use enfilade_remote::s3::{Cursor, Entry, S3Client};
 use enfilade_remote::{ByteStream, Credentials, Endpoint, Location, RemoteError};
@@ -56,6 +56,21 @@ pub(crate) struct Changes {
     pub(crate) keys: Vec<String>,
     pub(crate) positions: Vec<Value>,
 }
+
+/// The error for an object that no metadata backup covers yet.
+#[derive(Debug)]
+pub(crate) struct NoBackup;
+
+impl std::fmt::Display for NoBackup {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(
+            "no metadata backup of the cluster covers the upload yet. A backup needs drives that \
+             are below 90 % full: see `enfilade status`",
+        )
+    }
+}
+
+impl std::error::Error for NoBackup {}
 
 /// The last report on the cluster's metadata backups.
 struct Coverage {
@@ -192,13 +207,7 @@ impl Cluster {
         // A time in the future means that the clock was set back.
         let stored_ms = stored_ms.min(now_ms());
         while self.covered_until(stored_ms)? <= stored_ms {
-            if Instant::now() > deadline {
-                bail!(
-                    "no metadata backup of the cluster covers the object after {} s: see \
-                     `enfilade status`",
-                    patience.as_secs()
-                );
-            }
+            ensure!(Instant::now() < deadline, NoBackup);
             std::thread::sleep(Duration::from_millis(50));
         }
         Ok(())
@@ -230,6 +239,9 @@ impl Cluster {
     pub(crate) fn head(&self, key: &str, version: &str) -> Result<Option<HeaderMap>> {
         match self.wait(self.s3.head(key, Some(version))) {
             Err(RemoteError::NotFound(_)) => Ok(None),
+            Err(RemoteError::Rejected(text)) => {
+                anyhow::bail!("{text}; a volume cannot read objects with SSE-C, so delete the file")
+            }
             other => Ok(Some(other?)),
         }
     }

@@ -3,16 +3,20 @@
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, Write as _};
 use std::net::SocketAddr;
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use serde::{Deserialize, Serialize};
 
-use crate::backing::{self, Attributes, Backing, ROOT, STAGING, STATE, unless_gone};
+use crate::backing::{self, Attributes, Backing, Found, ROOT, STAGING, STATE, unless_gone};
 
 const DESCRIPTION: &str = "volume.json";
+
+/// An attribute of the volume's own folder: the id of the backing folder. It shows whether a copy
+/// was made, and whether that has kept the marks.
+const HOME: &str = "trusted.enfilade.home";
 
 /// The version of the description, the ledger, the marker and the catalogs.
 pub(crate) const FORMAT: u32 = 1;
@@ -127,9 +131,46 @@ impl Folder {
                 stored.format == FORMAT,
                 "it is from a newer release; upgrade enfilade"
             );
+            ensure!(
+                self.home()?.is_some(),
+                "the folder was copied without its extended attributes, so its stubs would read \
+                 as zeros. Copy it again with `cp -a` as root, or use `enfilade nas restore`"
+            );
             Ok(Some(serde_json::from_value(stored.config)?))
         };
         read().with_context(|| format!("cannot read {}", path.display()))
+    }
+
+    fn home(&self) -> io::Result<Option<Vec<u8>>> {
+        backing::attribute(&File::open(self.path.join(STATE))?, HOME)
+    }
+
+    fn identity(&self) -> io::Result<Vec<u8>> {
+        let id = Found::of(File::open(&self.path)?)?.id;
+        Ok(format!("{}-{}", id.inode, id.generation).into())
+    }
+
+    /// Whether the folder's volume is a copy of another, which may still be in use.
+    pub fn is_copy(&self) -> Result<bool> {
+        Ok(self.home()? != Some(self.identity()?))
+    }
+
+    /// Fails if there is a volume below the folder. Its stubs would be taken for ours.
+    pub fn check_no_inner_volume(&self) -> Result<()> {
+        let (device, mut folders) = (self.path.metadata()?.dev(), vec![self.path.clone()]);
+        while let Some(folder) = folders.pop() {
+            for entry in fs::read_dir(&folder).into_iter().flatten().flatten() {
+                if entry.file_type()?.is_dir() && entry.metadata()?.dev() == device {
+                    ensure!(
+                        entry.file_name() != STATE || !entry.path().join(DESCRIPTION).exists(),
+                        "cannot create a volume: {} below it is one; choose another folder",
+                        folder.display()
+                    );
+                    folders.push(entry.path());
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Whether the folder has no files, apart from a volume's own and an empty `lost+found`.
@@ -188,6 +229,7 @@ impl Folder {
                 private.write(&File::open(state.join(STAGING))?)?;
                 visible.write(&File::open(state.join(ROOT))?)?;
             }
+            backing::set_attribute(&File::open(&state)?, HOME, Some(&self.identity()?))?;
             let (format, new) = (FORMAT, state.join("volume.new"));
             let mut options = File::options();
             let mut file = options

@@ -1,7 +1,9 @@
 //! Mounts a volume, and runs its workers.
 
+use std::ffi::CString;
 use std::fs::{self, File};
 use std::net::TcpListener;
+use std::os::fd::AsRawFd as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
@@ -9,9 +11,9 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, anyhow, ensure};
-use fuser::{MountOption, Session, SessionACL};
+use fuser::{Session, SessionACL};
 use rustix::fs::IFlags;
-use rustix::mount::UnmountFlags;
+use rustix::mount::{MountFlags, UnmountFlags};
 
 use crate::backing::{Backing, FileId};
 use crate::bucket::Cluster;
@@ -70,6 +72,10 @@ impl Daemon {
         ensure!(
             !config.restoring,
             "the restore into {name} is unfinished: repeat `enfilade nas restore`"
+        );
+        ensure!(
+            !folder.is_copy()?,
+            "{name} is a copy of a volume: run `enfilade nas init` on it, which fences the original"
         );
         let mount_point = prepare(mount_point, folder.path(), settings.protect_mount_point)
             .with_context(|| format!("cannot mount on {}", mount_point.display()))?;
@@ -185,28 +191,40 @@ impl Daemon {
         })
     }
 
+    /// Mounts without fuser's help, which would unmount the path again when the session ends.
+    fn open_session(&self) -> Result<Session<Overlay>> {
+        let (config, device) = (
+            &self.volume.config,
+            File::options().read(true).write(true).open("/dev/fuse")?,
+        );
+        let data = CString::new(format!(
+            "fd={},rootmode=40000,user_id=0,group_id=0,default_permissions,allow_other",
+            device.as_raw_fd()
+        ))?;
+        let flags = if config.read_only {
+            MountFlags::RDONLY
+        } else {
+            MountFlags::empty()
+        };
+        let source = format!("enfilade:{}", config.bucket);
+        rustix::mount::mount(source, &self.mount_point, "fuse", flags, data.as_c_str())?;
+        let (overlay, mut options) = (
+            Overlay::new(Arc::clone(&self.volume)),
+            fuser::Config::default(),
+        );
+        options.n_threads = Some(FUSE_THREADS);
+        Ok(Session::from_fd(
+            overlay,
+            device.into(),
+            SessionACL::All,
+            options,
+        )?)
+    }
+
     fn mount(&self) -> Result<()> {
-        let config = &self.volume.config;
-        let mut options = fuser::Config::default();
-        options.mount_options = vec![
-            MountOption::FSName(format!("enfilade:{}", config.bucket)),
-            MountOption::DefaultPermissions,
-            MountOption::Suid,
-            MountOption::Dev,
-            if config.read_only {
-                MountOption::RO
-            } else {
-                MountOption::RW
-            },
-        ];
-        (options.acl, options.n_threads) = (SessionACL::All, Some(FUSE_THREADS));
-        let overlay = Overlay::new(Arc::clone(&self.volume));
-        let session = Session::new(overlay, &self.mount_point, &options);
-        let session = session.with_context(|| {
-            format!(
-                "cannot mount on {}; check that /dev/fuse is usable",
-                self.mount_point.display()
-            )
+        let session = self.open_session().with_context(|| {
+            let path = self.mount_point.display();
+            format!("cannot mount on {path}; check that /dev/fuse is usable")
         })?;
         let _ = self.volume.notifier.set(session.notifier());
         let stopper = self.stopper();
@@ -265,7 +283,7 @@ fn prepare(mount_point: &Path, backing: &Path, protects: bool) -> Result<PathBuf
         "it is not empty, or in use; choose an empty folder"
     );
     if protects && let Err(error) = set_immutable(&path, true) {
-        tracing::warn!(%error, "the bare mount point stays writable: start exporters only after the mount");
+        tracing::warn!(%error, "the bare mount point stays writable: start exporters after it");
     }
     Ok(path)
 }
@@ -305,21 +323,9 @@ fn repeat(
 }
 
 fn follow(volume: &Volume, followed: &SyncSender<()>) -> Result<()> {
-    let (mut is_prepared, mut last_error, mut probed) = (false, None, None::<Instant>);
+    let (mut last_error, mut probed) = (None, None::<Instant>);
     loop {
         let mut round = || {
-            if !is_prepared {
-                let has_listed = volume.ledger.progress()?.listed.is_some();
-                volume
-                    .importer
-                    .listed
-                    .store(has_listed, std::sync::atomic::Ordering::SeqCst);
-                // If the ledger was lost, the marks tell which versions are files already.
-                if !has_listed {
-                    volume.index(&mut |_, _| Ok(()))?;
-                }
-                is_prepared = true;
-            }
             if volume.is_detaching() {
                 return Ok(());
             }

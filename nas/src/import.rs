@@ -20,7 +20,7 @@ use crate::mark::{Mark, Object, State, Time, now_ms, state_of, version_of};
 use crate::parallel::{self, WORKERS};
 use crate::upload::{self, meta, origin};
 use crate::volume::Volume;
-use crate::{names, stub, sys};
+use crate::{names, restore, stub, sys};
 
 /// An upload can still commit for 10 minutes after it has failed (PROTOCOLS 2).
 const INTENT_AGE: Duration = Duration::from_secs(15 * 60);
@@ -54,6 +54,13 @@ impl Volume {
     /// Applies the bucket's changes. It lists the bucket if some may be missing, or on request.
     pub(crate) fn follow(&self, mut must_list: bool) -> Result<()> {
         let mut applied = self.importer.turn.lock();
+        let progress = self.ledger.progress()?;
+        self.importer
+            .listed
+            .store(progress.listed.is_some(), SeqCst);
+        if !progress.is_complete {
+            self.rebuild_ledger()?;
+        }
         // Bounded, so that a busy bucket cannot hold up a command.
         for _ in 0..100 {
             let changes = self.cluster.changes(&std::mem::take(&mut *applied));
@@ -76,6 +83,21 @@ impl Volume {
             *applied = changes.positions;
         }
         Ok(())
+    }
+
+    /// Fills a new ledger, in case it replaces a lost one: no version may appear a second time.
+    fn rebuild_ledger(&self) -> Result<()> {
+        let (cluster, id) = (&self.cluster, self.config.id);
+        if !self.config.read_only
+            && let Some((name, manifest)) =
+                restore::choose_catalog(cluster, (id, self.config.epoch), &mut Vec::new())?
+        {
+            restore::load_ledger(cluster, (&name, &manifest), &self.ledger)?;
+            restore::later_uploads(cluster, id, &self.ledger)?;
+        }
+        self.index(&mut |_, _| Ok(()))?;
+        self.ledger
+            .edit(|edit| edit.advance(|progress| progress.is_complete = true))
     }
 
     fn reconcile_keys(&self, keys: Vec<String>) -> Result<()> {
@@ -279,6 +301,7 @@ impl Volume {
                 Err(error) => match error.downcast_ref().and_then(io::Error::raw_os_error) {
                     Some(libc::ENOTDIR | libc::EXDEV) => "a folder of its path is a file or a link",
                     Some(libc::EFBIG | libc::EMLINK) => "it exceeds a limit of the file system",
+                    Some(libc::ENOKEY) => "its newest version cannot be read, as with SSE-C",
                     Some(libc::EEXIST) => "its name and its conflict name are taken",
                     _ => return Err(error.context(format!("cannot import {:?}", entry.key))),
                 },
@@ -318,6 +341,9 @@ impl Volume {
                 && self.is_copy(old, &object)?
             {
                 return Ok(Some(old.id));
+            }
+            if old.is_some() && self.cluster.metadata(&object)?.is_empty() {
+                return Err(io::Error::from(rustix::io::Errno::NOKEY).into());
             }
             let mtime = Time::from_ms(entry.modified_ms);
             let new = stub.take().map(Ok);

@@ -6,7 +6,10 @@ use std::sync::Arc;
 
 use anyhow::{Context as _, Result};
 use parking_lot::Mutex;
-use redb::{Database, Durability, ReadableDatabase as _, ReadableTable, Table, TableDefinition};
+use redb::{
+    Database, DatabaseError, Durability, ReadableDatabase as _, ReadableTable, StorageError, Table,
+    TableDefinition,
+};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -61,6 +64,8 @@ pub(crate) struct Intent {
 pub(crate) struct Progress {
     /// The incarnation of the cluster in which the bucket was last listed whole.
     pub(crate) listed: Option<u32>,
+    /// Whether the ledger has all that the catalogs and the marks know.
+    pub(crate) is_complete: bool,
     /// After a restore, nothing is deleted until a check passes.
     pub(crate) awaits_check: bool,
 }
@@ -165,9 +170,15 @@ impl Ledger {
             if let Some(database) = &*slot {
                 return Ok(Arc::clone(database));
             }
-            let database = Database::builder()
-                .set_cache_size(CACHE)
-                .create(&self.path)?;
+            let create = || Database::builder().set_cache_size(CACHE).create(&self.path);
+            let database = match create() {
+                Err(error) if is_corrupt(&error) => {
+                    tracing::warn!(%error, "the ledger is corrupt; rebuilding it");
+                    std::fs::remove_file(&self.path)?;
+                    create()?
+                }
+                other => other?,
+            };
             if database.begin_read()?.open_table(PROGRESS).is_err() {
                 transact(&database, Durability::Immediate, |_| Ok(()))?;
             }
@@ -179,7 +190,8 @@ impl Ledger {
                 slot.take_if(|current| Arc::ptr_eq(current, &database));
             })
         });
-        result.with_context(|| format!("cannot use the ledger {}", self.path.display()))
+        let path = self.path.display();
+        result.with_context(|| format!("cannot use {path} (if it is corrupt, stop and delete it)"))
     }
 
     /// Commits an edit durably, with all before it.
@@ -257,6 +269,16 @@ impl Ledger {
         visit: &mut dyn FnMut(Vec<Row<Intent>>) -> Result<()>,
     ) -> Result<()> {
         self.scan(INTENTS, visit)
+    }
+}
+
+fn is_corrupt(error: &DatabaseError) -> bool {
+    use std::io::ErrorKind::{InvalidData, UnexpectedEof};
+    match error {
+        DatabaseError::Storage(StorageError::Io(error)) => {
+            matches!(error.kind(), InvalidData | UnexpectedEof)
+        }
+        other => matches!(other, DatabaseError::Storage(StorageError::Corrupted(_))),
     }
 }
 

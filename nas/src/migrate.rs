@@ -77,10 +77,14 @@ impl Volume {
             ensure!(!self.is_detaching(), "the volume is being detached");
             Ok(open)
         };
+        // The wait comes first, so that a retry does not read the file in vain.
+        let await_backup = || match self.config.read_only {
+            true => Ok(()),
+            false => self.cluster.await_backup(object.stored_ms, patience),
+        };
+        await_backup()?;
         let is_same = object.hash == Some(upload::hash(&file, meta.len(), &|| check().map(drop))?);
-        if !self.config.read_only {
-            self.cluster.await_backup(object.stored_ms, patience)?;
-        }
+        await_backup()?;
         if !is_same || !self.cluster.has(&object)? {
             self.distrust(&active, &file, &object)?;
             bail!("the file differs from its object, or that is gone; it will be uploaded again");

@@ -49,7 +49,7 @@ pub struct Restored {
 }
 
 /// An upload that the catalog does not know.
-struct Later {
+pub(crate) struct Later {
     object: Object,
     /// Orders the uploads of one file.
     modified_ms: u64,
@@ -77,7 +77,7 @@ pub fn restore(folder: &Folder, config: &Config, cluster: &Cluster) -> Result<Re
     clear(folder.path())?;
     let backing = Backing::new(folder.path())?;
     let (ledger, mut restored) = (Ledger::new(backing.state(LEDGER)), Restored::default());
-    let catalog = choose_catalog(cluster, config.id, &mut restored.warnings)?;
+    let catalog = choose_catalog(cluster, (config.id, 0), &mut restored.warnings)?;
     if let Some((name, manifest)) = &catalog {
         (restored.catalog, restored.catalog_ms) = (Some(name.clone()), Some(manifest.begun_ms));
         load_ledger(cluster, (name, manifest), &ledger)?;
@@ -120,7 +120,7 @@ pub fn restore(folder: &Folder, config: &Config, cluster: &Cluster) -> Result<Re
         }
     })?;
     enter(&mut stubs)?;
-    ledger.edit(|edit| edit.advance(|progress| progress.awaits_check = true))?;
+    ledger.edit(|edit| edit.advance(|it| (it.awaits_check, it.is_complete) = (true, true)))?;
     rustix::fs::syncfs(&backing.root.file)?;
     Ok(restored)
 }
@@ -140,12 +140,17 @@ fn clear(folder: &Path) -> Result<()> {
 }
 
 /// The volume's newest catalog that can be read whole.
-fn choose_catalog(
+pub(crate) fn choose_catalog(
     cluster: &Cluster,
-    volume: u64,
+    (volume, since_epoch): (u64, u32),
     warnings: &mut Vec<String>,
 ) -> Result<Option<(String, Manifest)>> {
-    for name in cluster.catalog_names()? {
+    let first = format!("{since_epoch:010}");
+    for name in cluster
+        .catalog_names()?
+        .into_iter()
+        .filter(|name| *name >= first)
+    {
         let read = cluster.manifest(&name).and_then(|manifest| {
             cluster
                 .read_catalog(&name, &manifest, &mut |_| Ok(()))
@@ -158,12 +163,16 @@ fn choose_catalog(
         }
     }
     match warnings.first() {
-        Some(first) => bail!("{first}. Make it readable, then repeat the restore"),
+        Some(first) => bail!("{first}. Make it readable, and try again"),
         None => Ok(None),
     }
 }
 
-fn load_ledger(cluster: &Cluster, catalog: (&str, &Manifest), ledger: &Ledger) -> Result<()> {
+pub(crate) fn load_ledger(
+    cluster: &Cluster,
+    catalog: (&str, &Manifest),
+    ledger: &Ledger,
+) -> Result<()> {
     let mut rows = Vec::new();
     let flush = |rows: &mut Vec<(String, String, Known)>| {
         ledger.edit(|edit| {
@@ -185,7 +194,11 @@ fn load_ledger(cluster: &Cluster, catalog: (&str, &Manifest), ledger: &Ledger) -
 }
 
 /// Enters the volume's uploads that the ledger lacks, and returns the newest of each file.
-fn later_uploads(cluster: &Cluster, id: u64, ledger: &Ledger) -> Result<HashMap<String, Later>> {
+pub(crate) fn later_uploads(
+    cluster: &Cluster,
+    id: u64,
+    ledger: &Ledger,
+) -> Result<HashMap<String, Later>> {
     let mut newest = HashMap::<String, Later>::new();
     cluster.list(&cluster.s3, &mut |mut page| {
         let is_file =

@@ -7,10 +7,12 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::SeqCst};
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
+use parking_lot::Mutex;
 use rustix::fs::FallocateFlags;
 use rustix::io::Errno;
 
 use crate::backing::{FileId, Place};
+use crate::bucket::NoBackup;
 use crate::mark::Time;
 use crate::migrate::{STUB_BYTES, allocated};
 use crate::parallel::{self, WORKERS};
@@ -25,7 +27,7 @@ const WRITER_WAIT: Duration = Duration::from_secs(30);
 const RECALL_WAIT: Duration = Duration::from_secs(300);
 
 /// After this wait for a metadata backup, writers no longer wait for space.
-const BACKUP_WAIT: Duration = Duration::from_secs(60);
+const BACKUP_WAIT: Duration = Duration::from_secs(15);
 
 const POLL: Duration = Duration::from_millis(20);
 
@@ -48,6 +50,8 @@ pub(crate) struct Space {
     is_stuck: AtomicBool,
     /// Set to end the pause after such an attempt.
     is_wanted: AtomicBool,
+    /// Why the fill stays above the high watermark.
+    pub(crate) obstacle: Mutex<Option<String>>,
 }
 
 /// A file that could migrate. The coldest is the least.
@@ -149,7 +153,7 @@ impl Volume {
             }
             if self.excess(self.settings.high, 0) == 0 {
                 space.is_stuck.store(false, SeqCst);
-                (retry, pause) = (Instant::now(), Duration::ZERO);
+                (retry, pause, *space.obstacle.lock()) = (Instant::now(), Duration::ZERO, None);
                 self.keep_ballast(true);
             } else if is_wanted || Instant::now() >= retry {
                 let began = Instant::now();
@@ -157,6 +161,13 @@ impl Volume {
                 let freed = freed.inspect_err(|error| self.report("migrate", error));
                 let is_stuck = freed.is_err() || self.excess(self.settings.high, 0) > 0;
                 space.is_stuck.store(is_stuck, SeqCst);
+                if is_stuck {
+                    let others = "the remaining data is open, pinned, or not in the volume";
+                    space
+                        .obstacle
+                        .lock()
+                        .get_or_insert_with(|| others.to_owned());
+                }
                 // A fruitless walk of a large tree must not run all the time.
                 pause = (2 * pause).clamp(Duration::from_millis(250), Duration::from_secs(5));
                 retry = Instant::now() + pause.max(began.elapsed().min(Duration::from_secs(60)));
@@ -229,8 +240,13 @@ impl Volume {
         let (failures, freed) = (AtomicU32::new(0), AtomicU32::new(0));
         let tolerate = |result: Result<()>| match result {
             Err(error) if error.is::<Busy>() => Ok(()),
-            Err(error) if failures.fetch_add(1, SeqCst) >= FAILURES_MAX => Err(error),
             Err(error) => {
+                // Writers wait again as soon as a file is freed.
+                self.space.is_stuck.store(true, SeqCst);
+                *self.space.obstacle.lock() = Some(format!("{error:#}"));
+                if error.is::<NoBackup>() || failures.fetch_add(1, SeqCst) >= FAILURES_MAX {
+                    return Err(error);
+                }
                 self.report("migrate", &error);
                 Ok(())
             }
@@ -262,7 +278,7 @@ impl Volume {
             Ok(())
         };
         // What is uploaded already goes first. The rest is uploaded together, for one backup.
-        each(&migrate)?;
+        let _ = each(&migrate);
         let uploaded = each(&|one| self.upload(one.id, Some(&one.place)));
         each(&migrate)?;
         match freed.into_inner() {

@@ -10,6 +10,7 @@ use futures::future::{BoxFuture, Shared};
 use futures::{FutureExt as _, TryStreamExt as _};
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::task::JoinError;
 
 use crate::bucket::{self, Cluster};
 use crate::mark::Object;
@@ -32,7 +33,7 @@ const IDLE: Duration = Duration::from_secs(10);
 /// The bytes of read-ahead of all files together.
 static READ_AHEAD: Semaphore = Semaphore::const_new(192 << 20);
 
-type Download = Shared<BoxFuture<'static, Result<Arc<Vec<Bytes>>, RemoteError>>>;
+type Download = Shared<BoxFuture<'static, Result<Arc<Vec<Bytes>>, (RemoteError, Instant)>>>;
 
 /// A range that one request fetches.
 struct Span {
@@ -85,9 +86,11 @@ impl Stream {
         let end = offset.saturating_add(len.into()).min(self.object.size);
         let mut spans = self.spans.lock();
         spans.read += end.saturating_sub(offset);
+        // The kernel repeats a failed read at once, which must not wait a second time.
+        let is_old = |at: &Instant| at.elapsed() > Duration::from_millis(250);
         spans
             .all
-            .retain(|span| !matches!(span.data.peek(), Some(Err(_))));
+            .retain(|span| !matches!(span.data.peek(), Some(Err((_, at))) if is_old(at)));
         let (mut parts, mut at) = (Vec::new(), offset);
         while at < end {
             let found = spans.all.iter().position(|span| span.range.contains(&at));
@@ -109,7 +112,11 @@ impl Stream {
         async move {
             let mut data = Vec::with_capacity(end.saturating_sub(offset) as usize);
             for (download, range) in parts {
-                copy(&download.await?, range, &mut data);
+                copy(
+                    &download.await.map_err(|(error, _)| error)?,
+                    range,
+                    &mut data,
+                );
             }
             Ok(data)
         }
@@ -166,15 +173,16 @@ impl Stream {
                 false => Err(RemoteError::Changed("the object ends early".to_owned())),
             }
         };
-        let task = cluster
-            .runtime
-            .spawn(async { tokio::time::timeout(DEADLINE, download).await });
-        let data = task.map(|result| match result {
-            Ok(Ok(result)) => result,
-            _ => Err(RemoteError::Unavailable(
-                "the cluster did not respond in time".to_owned(),
-            )),
+        let task = cluster.runtime.spawn(async {
+            let late = RemoteError::Unavailable("the cluster did not respond in time".to_owned());
+            let result = tokio::time::timeout(DEADLINE, download)
+                .await
+                .unwrap_or(Err(late));
+            result.map_err(|error| (error, Instant::now()))
         });
+        let lost =
+            |error: JoinError| Err((RemoteError::Unavailable(error.to_string()), Instant::now()));
+        let data = task.map(move |result| result.unwrap_or_else(lost));
         Span {
             range,
             data: data.boxed().shared(),
@@ -188,7 +196,10 @@ impl Stream {
 impl Spans {
     /// Drops the spans that a sequential reader has left behind, and the oldest beyond the limit.
     fn trim(&mut self, offset: u64) {
-        let is_spent = |span: &Span| span.taken >= span.range.end - span.range.start;
+        let is_spent = |span: &Span| {
+            span.taken >= span.range.end - span.range.start
+                && matches!(span.data.peek(), Some(Ok(_)))
+        };
         self.all
             .retain(|span| !is_spent(span) || span.range.contains(&offset));
         if self.all.len() > SPANS_MAX {

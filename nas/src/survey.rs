@@ -113,7 +113,8 @@ impl Volume {
     /// Deletes the versions that no file has named for long, nor any retained catalog. A survey
     /// must come first: in a copy of the backing folder, all handles of the ledger are stale.
     pub(crate) fn collect(&self) -> Result<()> {
-        if self.config.read_only || self.ledger.progress()?.awaits_check {
+        let progress = self.ledger.progress()?;
+        if self.config.read_only || progress.awaits_check || progress.listed.is_none() {
             return Ok(());
         }
         let kept_since_ms = now_ms().saturating_sub(self.settings.keep_deleted.as_millis() as u64);
@@ -166,7 +167,7 @@ impl Volume {
         })
     }
 
-    /// Deletes a version, so that no older one becomes current. The gateway refuses a fenced server.
+    /// Deletes a version, so that no older one becomes current. A fenced server is refused.
     pub(crate) fn delete_version(&self, key: &str, tag: &str) -> Result<()> {
         let (cluster, version) = (&self.cluster, version_of(tag));
         let versions = cluster.wait(cluster.s3.versions_of(key))?;

@@ -56,7 +56,9 @@ class Disk:
 
     def unmount(self):
         command = ["umount", self.path]
-        cluster.wait_for(lambda: subprocess.run(command, capture_output=True).returncode == 0)
+        cluster.wait_for(lambda: subprocess.call(command, stderr=subprocess.DEVNULL) == 0)
+        # The mount namespace of an NFS share can still hold the file system.
+        cluster.wait_for(lambda: not cluster.run("losetup", "--associated", self.image))
 
     def cut_power(self, keeps_journal):
         """Stops all writes. Unsynced data is lost, with or without the latest metadata."""

@@ -5,16 +5,18 @@ import json
 import os
 import random
 import shutil
+import signal
 import subprocess
 import urllib.request
+from concurrent.futures import ThreadPoolExecutor
 
-import nas
 import pytest
 from botocore.exceptions import ClientError
-from nas import MIB, Volume
 
 import cluster
+import nas
 from cluster import wait_for
+from nas import MIB, Volume
 
 # A volume needs root, and the gate does not.
 quick = pytest.mark.quick if os.geteuid() == 0 else lambda test: test
@@ -321,8 +323,8 @@ def test_without_the_cluster_and_after_its_restore_no_file_is_wrong(disk, tmp_pa
         nas.enfilade(server, *restore, "--replace", cluster_id)
         command = [os.environ["ENFILADE"], "up", *ports]
         with cluster.background(command, tmp_path, lambda out: "ready" in out, cluster.LOGIN):
-            finish = ["meta", "restore", "finish", "--force"]
-            wait_for(lambda: "error" not in nas.enfilade(server, *finish, ok=None).lower())
+            finish = [os.environ["ENFILADE"], "meta", "restore", "finish"]
+            wait_for(lambda: subprocess.call(finish, env=nas.environment(server)) == 0)
             wait_for(lambda: volume.versions("after the backup") and volume.versions("offline"))
             volume.run("migrate")
             assert (volume.path / "stub").read_bytes() == BODY
@@ -336,3 +338,90 @@ def test_the_unit_of_a_mount_is_valid_and_keeps_the_flags(server, volume, tmp_pa
     assert '/a %%n $b" "--keep-deleted=1day 12h"' in unit.read_text()
     cluster.run("systemd-analyze", "verify", unit)
     assert "--low" in nas.enfilade(server, *words, "--low", "90", ok=False)
+
+
+def test_a_copy_of_the_folder_needs_its_marks_and_fences_the_original(server, volume, tmp_path):
+    def beside(name):
+        return Volume(server, volume.backing.with_name(name), tmp_path / name, volume.bucket)
+
+    def refusal(other):
+        return nas.enfilade(server, "nas", "mount", other.backing, other.path, ok=False)
+
+    with volume.mounted():
+        (volume.path / "stub").write_bytes(BODY)
+        volume.run("migrate")
+    bare, copy = beside("bare"), beside("copy")
+    cluster.run("cp", "-r", volume.backing, bare.backing)
+    cluster.run("cp", "-a", volume.backing, copy.backing)
+    assert "zeros" in refusal(bare) and "zeros" in bare.set_up(ok=False)
+    assert "is a copy" in refusal(copy)
+    assert "below it" in Volume(server, volume.backing.parent, volume.path).set_up(ok=False)
+    copy.set_up()
+    with copy.mounted(), volume.mounted():
+        assert (copy.path / "stub").read_bytes() == BODY
+        assert "taken the volume over" in volume.run("sync", ok=False)
+
+
+@pytest.mark.parametrize("remains", [None, 5000, 10])
+def test_a_lost_ledger_brings_no_deleted_file_back(volume, remains):
+    volume.s3.put_object(Bucket=volume.bucket, Key="foreign", Body=b"1")
+    with volume.mounted():
+        for name in ("early", "kept", "late"):
+            (volume.path / name).write_bytes(BODY)
+            volume.run("premigrate" if name == "late" else "sync")
+        (volume.path / "kept").rename(volume.path / "renamed")
+        for name in ("early", "foreign", "late"):
+            (volume.path / name).unlink()
+    ledger = volume.backing / ".enfilade/ledger"
+    os.truncate(ledger, remains) if remains else ledger.unlink()
+    with volume.mounted():
+        volume.run("sync")
+        assert os.listdir(volume.path) == ["renamed"]
+
+
+def test_an_unreadable_object_replaces_no_file_and_stops_no_restore(server, volume, tmp_path):
+    with volume.mounted():
+        (volume.path / "file").write_bytes(BODY)
+        volume.run("sync")
+        secret = {"SSECustomerAlgorithm": "AES256", "SSECustomerKey": "k" * 32}
+        volume.s3.put_object(Bucket=volume.bucket, Key="file", Body=b"secret", **secret)
+        assert "SSE-C" in volume.run("sync")["volume"]["unusable_keys"]["file"]
+        assert (volume.path / "file").read_bytes() == BODY
+    new = Volume(server, volume.backing.with_name("new"), tmp_path / "new", volume.bucket)
+    assert new.set_up("restore")["files"] == 1
+
+
+def test_a_wait_for_space_stops_no_other_work_and_ends_if_nothing_is_freed(disk, tmp_path):
+    with cluster.start(tmp_path) as server:
+        volume = Volume(server, disk.path / "volume", tmp_path / "mount")
+        volume.set_up()
+        with volume.mounted("--high", "10"), ThreadPoolExecutor(1) as pool:
+            (volume.path / "old").touch()
+            os.kill(server.run_file()["pid"], signal.SIGSTOP)
+            (volume.path / "large").write_bytes(BODY * 20)
+            waiting = pool.submit((volume.path / "new").write_bytes, b"new")
+            wait_for((volume.backing / "new").exists)
+            (volume.path / "old").unlink()
+            assert sorted(os.listdir(volume.path)) == ["large", "new"] and not waiting.done()
+            waiting.result()
+            wait_for(lambda: volume.run("status")["volume"]["space_fault"])
+            os.kill(server.run_file()["pid"], signal.SIGCONT)
+            wait_for(lambda: volume.state("large") == "migrated")
+
+
+def test_requested_backups_do_not_push_out_the_scheduled_one(disk, tmp_path):
+    def backups():
+        found = tmp_path.glob("data/enclosures/1/**/meta-backups/backup-*/manifest")
+        return sorted(path.parent.name for path in found)
+
+    with cluster.start(tmp_path) as server:
+        volume = Volume(server, disk.path / "volume", tmp_path / "mount")
+        volume.set_up()
+        wait_for(backups)
+        scheduled, seen = backups()[0], set()
+        with volume.mounted():
+            while len(seen) < 5:
+                (volume.path / "file").write_bytes(os.urandom(MIB))
+                volume.run("migrate")
+                seen.update(backups())
+        assert backups()[0] == scheduled

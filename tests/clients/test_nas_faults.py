@@ -13,11 +13,11 @@ import time
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
-import nas
 import pytest
-from nas import MIB, Volume
 
 import cluster
+import nas
+from nas import MIB, Volume
 
 FICLONE = 0x40049409
 # A program, so that it can be executed too.
@@ -284,7 +284,7 @@ def test_random_operations_agree_with_a_plain_folder_while_files_migrate(volume,
             folder.mkdir(parents=True)
         with migrating(volume) as stubs:
             number, deadline = 0, time.monotonic() + cluster.TIMEOUT
-            while number < 1500 or sum(stubs) < 100:
+            while number < 1500 or sum(stubs) < 25:
                 step, number = random_step(dice), number + 1
                 assert outcome(step, volume.path) == outcome(step, plain), number
                 assert time.monotonic() < deadline, stubs

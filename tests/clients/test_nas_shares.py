@@ -7,12 +7,12 @@ import random
 import re
 import subprocess
 
-import nas
-from nas import MIB, Volume
 from test_shares import nfs_url, share, smbclient
 from test_tiers import MINIO_KEYS, minio  # noqa: F401
 
 import cluster
+import nas
+from nas import MIB, Volume
 
 DISK_MIB = 320
 FILE_MIB = 20

@@ -2,7 +2,8 @@
 
 use std::collections::HashSet;
 use std::os::unix::fs::MetadataExt as _;
-use std::time::Duration;
+use std::sync::OnceLock;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use enfilade_remote::RemoteError;
@@ -11,9 +12,9 @@ use rustix::fs::OFlags;
 use sha2::{Digest as _, Sha256};
 
 use super::tree::Target;
-use super::{Command, Health, Request, Session};
+use super::{Command, Event, Health, Request, Session};
 use crate::backing::{FileId, Place, set_attribute};
-use crate::bucket;
+use crate::bucket::{self, NoBackup};
 use crate::mark::{Mark, Object, PIN, State, now_ms, state_of};
 use crate::volume::Volume;
 use crate::walk::Visit;
@@ -44,6 +45,7 @@ impl Volume {
             fault: self.fault.lock().clone(),
             used_bytes: capacity.total - capacity.available,
             total_bytes: capacity.total,
+            space_fault: self.space.obstacle.lock().clone(),
             pending_files: self.pending.len() as u64,
             data_age_seconds: age(self.pending.oldest_ms()),
             names_age_seconds: age(since_ms),
@@ -131,16 +133,25 @@ impl Session<'_> {
         let wanted = |entry: &Visit| {
             !is(entry, State::Migrated) && !entry.is_pinned() && !failed.contains(&entry.found.id)
         };
-        let patience = parking_lot::Mutex::new(BACKUP_WAIT);
-        self.each_file((target, "migrate"), &wanted, &|entry| {
-            let (id, wait, began) = (entry.found.id, *patience.lock(), std::time::Instant::now());
+        let first_wait = OnceLock::new();
+        self.each_file((target, "migrate"), &wanted, &|entry| loop {
             // It may have changed since the first stage.
-            self.volume.upload(id, Some(&entry.place))?;
-            self.volume.migrate(id, wait).inspect_err(|_| {
-                if began.elapsed() >= wait {
-                    *patience.lock() = Duration::ZERO;
+            self.volume.upload(entry.found.id, Some(&entry.place))?;
+            let is_late = first_wait
+                .get()
+                .is_some_and(|at: &Instant| at.elapsed() > BACKUP_WAIT);
+            let patience = if is_late {
+                Duration::ZERO
+            } else {
+                Duration::from_secs(10)
+            };
+            match self.volume.migrate(entry.found.id, patience) {
+                Err(error) if error.is::<NoBackup>() && !is_late => {
+                    first_wait.get_or_init(Instant::now);
+                    self.send(Event::Waiting(error.to_string()))?;
                 }
-            })
+                other => return other,
+            }
         })?;
         Ok(())
     }

@@ -25,7 +25,7 @@ impl Session<'_> {
         let _no_imports = volume.importer.turn.lock();
         let unmounted = self.recall_all().and_then(|()| {
             let unmounted = rustix::mount::unmount(mount_point, UnmountFlags::empty());
-            unmounted.context("cannot unmount the volume: stop its exporters and leave its folders, then repeat the command")
+            unmounted.context("cannot unmount: stop the volume's exporters and leave its folders")
         });
         *is_unmounted = unmounted.is_ok();
         unmounted.inspect_err(|_| volume.is_detaching.store(false, SeqCst))?;
@@ -101,7 +101,8 @@ impl Session<'_> {
                 config.user
             ),
             Err(error) => format!(
-                "The cluster was not told ({error:#}): run `enfilade nas forget {}` unless another server has the volume.",
+                "The cluster was not told ({error:#}): run `enfilade nas forget {}` unless \
+                 another server has the volume.",
                 config.bucket
             ),
         };

@@ -77,6 +77,8 @@ pub enum Event {
     Progress(String, Count, Count),
     /// A path below the mount point, and why the command has failed for it.
     Problem(String, String),
+    /// The reason for a long wait.
+    Waiting(String),
     /// The path of a match below the mount point, and its fields.
     Match(OsString, serde_json::Value),
 }
@@ -113,6 +115,8 @@ pub struct Health {
     pub used_bytes: u64,
     /// Its size.
     pub total_bytes: u64,
+    /// Why the fill stays above the high watermark.
+    pub space_fault: Option<String>,
     /// The files that wait for their upload.
     pub pending_files: u64,
     /// The age of the oldest write that the bucket lacks.
@@ -168,9 +172,12 @@ pub fn call(
         _ => (path.as_path(), None),
     };
     let opened = File::open(folder).with_context(|| format!("cannot open {shown}"))?;
-    let backing = attribute(&opened, BACKING_ATTRIBUTE).ok().flatten().with_context(|| {
-        format!("{shown} is not in a NAS volume: give a path below the mount point of `enfilade nas mount`")
-    })?;
+    let backing = attribute(&opened, BACKING_ATTRIBUTE)
+        .ok()
+        .flatten()
+        .with_context(|| {
+            format!("{shown} is not in a mounted NAS volume: give a path below its mount point")
+        })?;
     let folder = opened.metadata()?.ino();
     // An open folder would keep the mount busy.
     drop(opened);

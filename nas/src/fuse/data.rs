@@ -1,23 +1,20 @@
 //! Open files. The kernel reads and writes those with passthrough itself.
 
-use std::ffi::OsStr;
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt as _;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use fuser::{BackingId, FileHandle, FopenFlags, INodeNo, OpenFlags, ReplyData};
-use rustix::fs::{FileType, Mode, OFlags, SeekFrom};
+use fuser::{BackingId, FileHandle, FopenFlags, OpenFlags, ReplyData};
+use rustix::fs::{OFlags, SeekFrom};
 use rustix::io::Errno;
 
-use super::tree::Entry;
 use super::{Mount, respond};
 use crate::backing::{FileId, set_times};
 use crate::file::Active;
 use crate::mark::{Mark, Time, now_ms};
 use crate::stream::Stream;
-use crate::sys::Creator;
 
 /// Without `FOPEN_KEEP_CACHE`: writes with passthrough leave stale pages in the cache of the node.
 pub(super) const FLAGS: FopenFlags = FopenFlags::empty();
@@ -98,30 +95,6 @@ impl Mount {
             .write()
             .insert(number, Handle { active, writes });
         Ok((FileHandle(number), passthrough))
-    }
-
-    pub(super) fn create(
-        &self,
-        parent: INodeNo,
-        name: &OsStr,
-        (creator, mode, flags): (Creator, u32, i32),
-        register: impl FnOnce(&File) -> io::Result<BackingId>,
-    ) -> io::Result<(Entry, Opened)> {
-        let (kind, mode) = (FileType::RegularFile, Mode::from_raw_mode(mode));
-        let entry = self.make(parent, name, |folder| {
-            creator.run(|| match rustix::fs::mknodat(folder, name, kind, mode, 0) {
-                // An import came first. This makes the kernel look the name up again.
-                Err(Errno::EXIST) if flags & libc::O_EXCL == 0 => Err(Errno::STALE),
-                other => other,
-            })
-        })?;
-        let opened = self.open(
-            entry.id,
-            flags & libc::O_ACCMODE != libc::O_RDONLY,
-            register,
-        );
-        let opened = opened.inspect_err(|_| self.volume.nodes.forget(entry.id.inode, 1))?;
-        Ok((entry, opened))
     }
 
     pub(super) fn close(&self, handle: FileHandle) {

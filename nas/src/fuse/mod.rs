@@ -62,17 +62,6 @@ impl Overlay {
         let _ = std::thread::Builder::new().spawn(move || work(&mount));
     }
 
-    /// Runs `work`, after a wait for space if it `writes`.
-    fn with_space(&self, writes: bool, work: impl FnOnce(&Mount) + Send + 'static) {
-        match writes && self.0.volume.is_short_of_space() {
-            false => work(&self.0),
-            true => self.aside(|mount| {
-                mount.volume.await_space();
-                work(mount);
-            }),
-        }
-    }
-
     /// Runs `work` on an open file, after a recall if that is a stub.
     fn with_data(
         &self,
@@ -311,7 +300,7 @@ impl Filesystem for Overlay {
 
     fn open(&self, _: &Request, node: INodeNo, flags: OpenFlags, reply: ReplyOpen) {
         let writes = flags.acc_mode() != OpenAccMode::O_RDONLY;
-        self.with_space(writes, move |mount| {
+        let open = move |mount: &Mount| {
             let opened = mount
                 .id(node)
                 .and_then(|id| mount.open(id, writes, |file| reply.open_backing(file)));
@@ -319,30 +308,29 @@ impl Filesystem for Overlay {
                 Some(id) => reply.opened_passthrough(handle, data::FLAGS, &id),
                 None => reply.opened(handle, data::FLAGS),
             });
-        });
+        };
+        match writes && self.0.volume.is_short_of_space() {
+            false => open(&self.0),
+            true => self.aside(|mount| {
+                mount.volume.await_space();
+                open(mount);
+            }),
+        }
     }
 
+    /// The kernel then sends MKNOD and OPEN. It holds the folder's lock during a CREATE, so a wait
+    /// for space there would stop every listing and delete in the folder.
     fn create(
         &self,
-        request: &Request,
-        parent: INodeNo,
-        name: &OsStr,
-        mode: u32,
-        umask: u32,
-        flags: i32,
+        _: &Request,
+        _: INodeNo,
+        _: &OsStr,
+        _: u32,
+        _: u32,
+        _: i32,
         reply: ReplyCreate,
     ) {
-        let (creator, name) = (creator(request, umask), name.to_owned());
-        self.with_space(true, move |mount| {
-            let created = mount.create(parent, &name, (creator, mode, flags), |file| reply.open_backing(file));
-            respond!(reply, created, (entry, (handle, passthrough)) => {
-                let Entry { attributes, generation, .. } = entry;
-                match passthrough {
-                    Some(id) => reply.created_passthrough(&TTL, &attributes, generation, handle, data::FLAGS, &id),
-                    None => reply.created(&TTL, &attributes, generation, handle, data::FLAGS),
-                }
-            });
-        });
+        reply.error(Errno::ENOSYS);
     }
 
     fn read(

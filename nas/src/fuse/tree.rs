@@ -18,7 +18,6 @@ use crate::mark::now_ms;
 
 /// A node, as the kernel learns of it.
 pub(super) struct Entry {
-    pub(super) id: FileId,
     pub(super) attributes: FileAttr,
     pub(super) generation: Generation,
 }
@@ -27,7 +26,6 @@ impl Mount {
     fn describe(&self, found: &Found) -> io::Result<Entry> {
         let is_root = found.id == self.volume.backing.root.id;
         Ok(Entry {
-            id: found.id,
             attributes: self.attributes(found.id, &found.file, found.meta.clone())?,
             generation: Generation(if is_root {
                 0
@@ -83,7 +81,11 @@ impl Mount {
     ) -> io::Result<Entry> {
         let (volume, (place, folder)) = (&self.volume, self.place(parent, name)?);
         let _namespace = volume.namespace.read();
-        make(&folder)?;
+        make(&folder).map_err(|error| match error.kind() {
+            // An import came first. This makes the kernel look the name up again.
+            io::ErrorKind::AlreadyExists => Errno::STALE.into(),
+            _ => error,
+        })?;
         let found = volume.backing.child(&folder, name)?;
         let is_link = found.meta.nlink() > 1;
         match is_link || found.meta.is_dir() {

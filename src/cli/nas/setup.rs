@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use enfilade_admin::client::AdminClient;
 use enfilade_admin::model::BucketAccess;
 use enfilade_admin::model::identity::{AddPolicy, Holder};
@@ -40,7 +40,15 @@ impl AdminApi for VolumeAdmin {
         let Self(client, runtime) = self;
         let sent = runtime
             .block_on(async { tokio::time::timeout(DEADLINE, client.post(path, body)).await });
-        sent.with_context(|| format!("the admin API at {} did not respond", client.url()))?
+        let url = client.url();
+        let response = sent.with_context(|| format!("the admin API at {url} did not respond"))?;
+        response.map_err(|error| match error.to_string().contains("password is wrong") {
+            true => anyhow!(
+                "the cluster refuses the volume's key: another server has taken the volume over, \
+                 or it was removed. Otherwise stop it, and repeat `enfilade nas init`"
+            ),
+            false => error,
+        })
     }
 }
 
@@ -178,6 +186,10 @@ impl Setup<'_> {
             );
         }
         let read_only = kept.as_ref().map_or(read_only, |kept| kept.read_only);
+        let is_copy = kept.is_some() && folder.is_copy()?;
+        if kept.is_none() {
+            folder.check_no_inner_volume()?;
+        }
         ensure!(
             !read_only || kept.is_some() || folder.is_empty()?,
             "cannot make {name} a read-only volume: it has files; choose an empty folder"
@@ -188,8 +200,15 @@ impl Setup<'_> {
             true => enfilade_iam::ROOT_ACCOUNT.to_owned(),
             false => self.access().await?.account,
         };
-        let mut config = self.describe(kept.as_ref(), &account, read_only).await?;
-        let joined = self.join(&mut config, is_missing, kept.is_none()).await;
+        // A copy gets a new key. It fences its original, unless both only read.
+        let own = kept.as_ref().filter(|_| !is_copy);
+        let mut config = self.describe(own, &account, read_only).await?;
+        if let Some(original) = kept.as_ref().filter(|_| !read_only) {
+            (config.id, config.epoch) = (original.id, original.epoch);
+        }
+        let joined = self
+            .join(&mut config, is_missing, kept.is_none(), is_copy)
+            .await;
         let saved = joined.and_then(|()| folder.save(&config));
         if saved.is_err() && kept.is_none() {
             let _ = remove(self.client, bucket, config.id).await;
@@ -200,7 +219,13 @@ impl Setup<'_> {
         saved.map(|()| config)
     }
 
-    async fn join(&self, config: &mut Config, is_missing: bool, is_new: bool) -> Result<()> {
+    async fn join(
+        &self,
+        config: &mut Config,
+        is_missing: bool,
+        is_new: bool,
+        is_copy: bool,
+    ) -> Result<()> {
         if is_missing {
             self.register(config).await?;
         }
@@ -217,7 +242,7 @@ impl Setup<'_> {
                  Copy out what was never uploaded, and use the other server",
                 self.bucket
             ),
-            _ => {}
+            _ => config.epoch += u32::from(is_copy),
         }
         self.register(config).await?;
         if named == Some((config.id, config.epoch)) {
@@ -414,14 +439,15 @@ pub(super) async fn forget(
     volumes.retain(|one| id.is_none_or(|id| id == one.volume));
     let [volume] = &volumes[..] else {
         bail!(
-            "bucket {bucket} has {} such volumes: choose one of `enfilade nas list {bucket}` with --volume",
+            "bucket {bucket} has {} such volumes: name one with --volume, from \
+             `enfilade nas list {bucket}`",
             volumes.len()
         );
     };
     ensure!(
         force || !volume.attached,
-        "cannot forget volume {}: its stubs need the versions in bucket {bucket}. Use `enfilade nas \
-         detach` or `enfilade nas restore`, or give it up with --force",
+        "cannot forget volume {}: its stubs need the versions in bucket {bucket}. Use \
+         `enfilade nas detach` or `enfilade nas restore`, or give it up with --force",
         volume.volume
     );
     remove(&client, bucket, volume.volume).await?;

@@ -38,7 +38,7 @@ impl PathArgs {
             ProgressBar::new(0)
         };
         let (bar, mut problems, mut is_open) = (bar.with_style(style), Vec::new(), true);
-        let is_search = matches!(command, Command::Find(_));
+        let (is_search, mut has_waited) = (matches!(command, Command::Find(_)), false);
         let report = control::call(&self.path, command, &mut |event| {
             match event {
                 Event::Progress(stage, done, total) => {
@@ -54,6 +54,10 @@ impl PathArgs {
                         problems.push(json!({"path": path, "error": error}));
                     }
                 }
+                Event::Waiting(reason) if !std::mem::replace(&mut has_waited, true) => {
+                    bar.suspend(|| eprintln!("waiting for up to 10 minutes: {reason}"));
+                }
+                Event::Waiting(_) => {}
                 Event::Match(path, mut object) => {
                     let path = root.join(path).to_string_lossy().into_owned();
                     let mut line = printable(&path);
@@ -117,7 +121,10 @@ fn health(volume: &Health) -> Vec<String> {
             volume.bucket,
             volume.fault.as_deref().unwrap_or("connected")
         ),
-        format!("Space      {used} of {total} used"),
+        match &volume.space_fault {
+            Some(cause) => format!("Space      {used} of {total} used, and none is freed: {cause}"),
+            None => format!("Space      {used} of {total} used"),
+        },
         match volume.pending_files {
             0 => "Uploads    none pending".to_owned(),
             files => format!(

@@ -56,7 +56,8 @@ struct ShareArgs {
     /// URL of an S3 gateway [default: that of the process at --admin].
     #[arg(long, value_name = "URL", value_parser = gateway_url)]
     s3: Option<String>,
-    /// Folder for the share's credentials, and its cache or volume [default: under ~/.local/state/enfilade].
+    /// Folder for the share's credentials, and its cache or volume [default: under
+    /// ~/.local/state/enfilade].
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
     /// Writes a systemd unit into this folder instead of serving.
@@ -94,7 +95,8 @@ pub struct SmbArgs {
 pub struct NfsArgs {
     #[command(flatten)]
     share: ShareArgs,
-    /// Accepts writes. Without --nas they are acknowledged before they are durable; see docs/guides/nas.md.
+    /// Accepts writes. Without --nas they are acknowledged before they are durable; see
+    /// docs/guides/nas.md.
     #[arg(long)]
     writable: bool,
 }
@@ -122,7 +124,7 @@ pub(crate) async fn run(command: ShareCommand) -> Result<()> {
             let users = access::revoke(&client(&admin)?, &bucket).await?;
             ensure!(
                 !users.is_empty(),
-                "bucket {bucket} has no shares. For those with --nas, see `enfilade nas list {bucket}`"
+                "bucket {bucket} has no shares. For those with --nas, see `enfilade nas list`"
             );
             print(&admin, &json!({"bucket": bucket, "users": users}), || {
                 format!("revoked the shares of {bucket}: {}\n", users.join(", "))

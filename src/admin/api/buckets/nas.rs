@@ -294,7 +294,7 @@ async fn changes(
     }))
 }
 
-/// Removes entries. All volumes share one task, so one may lose to another, and repeats the entries.
+/// Removes entries. All volumes share one task, and one that loses it gets its entries again.
 async fn acknowledge(
     cluster: &Cluster,
     queue: Queue,
