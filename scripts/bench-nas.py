@@ -47,15 +47,20 @@ def listens(port: int) -> bool:
         return client.connect_ex(("127.0.0.1", port)) == 0
 
 
+def is_ready(port: int) -> bool:
+    probe = ["curl", "--fail", "--silent", f"http://127.0.0.1:{port}/health/ready"]
+    return subprocess.call(probe, stdout=subprocess.DEVNULL) == 0
+
+
 @contextmanager
-def serving(is_ready: Callable[[], bool], *words: object) -> Iterator[int]:
+def serving(serves: Callable[[], bool], *words: object) -> Iterator[int]:
     """Runs a server until the block ends, and gives its process id."""
     command, null = list(map(str, words)), subprocess.DEVNULL
     with subprocess.Popen(
         command, env=ENVIRONMENT, stdin=null, stdout=null, start_new_session=True
     ) as process:
         try:
-            while not is_ready():
+            while not serves():
                 if process.poll() is not None:
                     sys.exit(f"{command[0]} has ended")
                 time.sleep(0.1)
@@ -131,6 +136,8 @@ def streaming(mount: Path, folder: Path, endpoint: str, rclone: str) -> None:
     keys = {"aws_access_key_id": USER, "aws_secret_access_key": SECRET}
     s3 = boto3.client("s3", "us-east-1", endpoint_url=endpoint, **keys)
     s3.put_object(Bucket="bench", Key="cold", Body=os.urandom(MIB << 20))
+    while not (mount / "cold").exists():
+        time.sleep(0.1)
     url = s3.generate_presigned_url("get_object", {"Bucket": "bench", "Key": "cold"})
     remote = f":s3,provider=Other,env_auth,endpoint='{endpoint}':bench"
     peers = {name: folder / name for name in ("s3fs", "rclone")}
@@ -174,7 +181,7 @@ def main(enfilade: str, mode: str, *more: str) -> None:
         stack.callback(run, "umount", "-l", disk)
         ports = ["--s3", f"127.0.0.1:{s3}", "--admin", f"127.0.0.1:{admin}"]
         up = [enfilade, "up", "--data", folder / "data", *ports]
-        stack.enter_context(serving(partial(listens, s3), *up))
+        stack.enter_context(serving(partial(is_ready, admin), *up))
         ENVIRONMENT["ENFILADE_ADMIN"] = f"http://127.0.0.1:{admin}"
         run(enfilade, "nas", "init", "bench", "--backing", disk / "volume")
         daemon = [enfilade, "nas", "mount", disk / "volume", mount, "--idle=1h", "--supervised"]

@@ -7,13 +7,13 @@ use std::mem::MaybeUninit;
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::MetadataExt as _;
 
-use fuser::{FileAttr, Generation, INodeNo, ReplyDirectory, ReplyDirectoryPlus};
-use rustix::fs::{AtFlags, OFlags, RawDir, RawDirEntry, RenameFlags, SeekFrom};
+use fuser::{FileAttr, Generation, INodeNo, ReplyDirectory};
+use rustix::fs::{AtFlags, OFlags, RawDir, RenameFlags, SeekFrom};
 use rustix::io::Errno;
 
+use super::Mount;
 use super::attributes::kind;
-use super::{Mount, TTL};
-use crate::backing::{FileId, Found, Place, unless_gone};
+use crate::backing::{Found, Place, unless_gone};
 use crate::mark::now_ms;
 
 /// A node, as the kernel learns of it.
@@ -23,21 +23,17 @@ pub(super) struct Entry {
 }
 
 impl Mount {
-    fn describe(&self, found: &Found) -> io::Result<Entry> {
+    /// Describes a node for a reply, which the kernel counts as a lookup.
+    fn introduce(&self, found: &Found, place: Option<Place>) -> io::Result<Entry> {
         let is_root = found.id == self.volume.backing.root.id;
-        Ok(Entry {
+        let entry = Entry {
             attributes: self.attributes(found.id, &found.file, found.meta.clone())?,
             generation: Generation(if is_root {
                 0
             } else {
                 found.id.generation.into()
             }),
-        })
-    }
-
-    /// Describes a node for a reply, which the kernel counts as a lookup.
-    fn introduce(&self, found: &Found, place: Option<Place>) -> io::Result<Entry> {
-        let entry = self.describe(found)?;
+        };
         self.volume
             .nodes
             .remember(found.id, place.filter(|_| found.meta.is_file()));
@@ -148,69 +144,34 @@ impl Mount {
         Ok(())
     }
 
-    /// Calls `add` for the entries after `offset`, until it returns true for a full reply.
-    fn read_folder(
-        &self,
-        node: INodeNo,
-        offset: u64,
-        mut add: impl FnMut((FileId, &File), &OsStr, &RawDirEntry<'_>) -> io::Result<bool>,
-    ) -> io::Result<()> {
-        let id = self.id(node)?;
-        let folder = self.volume.reopen(id, OFlags::DIRECTORY)?;
-        rustix::fs::seek(&folder, SeekFrom::Start(offset))?;
-        let mut buffer = [MaybeUninit::uninit(); 4096];
-        let mut entries = RawDir::new(&folder, &mut buffer);
-        while let Some(entry) = entries.next().transpose()? {
-            let name = OsStr::from_bytes(entry.file_name().to_bytes());
-            if !self.volume.backing.is_reserved(id, name) && add((id, &folder), name, &entry)? {
-                break;
-            }
-        }
-        Ok(())
-    }
-
+    /// Adds the entries after `offset` to a reply, until that is full.
     pub(super) fn list(
         &self,
         node: INodeNo,
         offset: u64,
         reply: &mut ReplyDirectory,
     ) -> io::Result<()> {
-        let backing = &self.volume.backing;
-        self.read_folder(node, offset, |(_, folder), name, entry| {
+        let (backing, id) = (&self.volume.backing, self.id(node)?);
+        let folder = self.volume.reopen(id, OFlags::DIRECTORY)?;
+        rustix::fs::seek(&folder, SeekFrom::Start(offset))?;
+        let mut buffer = [MaybeUninit::uninit(); 4096];
+        let mut entries = RawDir::new(&folder, &mut buffer);
+        while let Some(entry) = entries.next().transpose()? {
+            let name = OsStr::from_bytes(entry.file_name().to_bytes());
             let mode = match entry.file_type() {
-                rustix::fs::FileType::Unknown => backing.child(folder, name)?.meta.mode(),
+                _ if backing.is_reserved(id, name) => continue,
+                rustix::fs::FileType::Unknown => backing.child(&folder, name)?.meta.mode(),
                 known => known.as_raw_mode(),
             };
-            let (node, next) = (backing.node(entry.ino()), entry.next_entry_cookie());
-            Ok(reply.add(node, next, kind(mode), name))
-        })
-    }
-
-    pub(super) fn list_with_attributes(
-        &self,
-        node: INodeNo,
-        offset: u64,
-        reply: &mut ReplyDirectoryPlus,
-    ) -> io::Result<()> {
-        let backing = &self.volume.backing;
-        self.read_folder(node, offset, |(id, folder), name, raw| {
-            let is_dots = name == "." || name == "..";
-            let found = match backing.child(folder, name) {
-                _ if is_dots && id == backing.root.id => backing.find(id)?,
-                Ok(found) => found,
-                Err(error) if matches!(error.raw_os_error(), Some(libc::ENOENT | libc::EXDEV)) => {
-                    return Ok(false);
-                }
-                Err(error) => return Err(error),
-            };
-            let (entry, next) = (self.describe(&found)?, raw.next_entry_cookie());
-            let (attributes, generation) = (&entry.attributes, entry.generation);
-            let is_full = reply.add(attributes.ino, next, name, &TTL, attributes, generation);
-            if !is_full && !is_dots {
-                let place = found.meta.is_file().then(|| Place::new(id, name));
-                self.volume.nodes.remember(found.id, place);
+            if reply.add(
+                backing.node(entry.ino()),
+                entry.next_entry_cookie(),
+                kind(mode),
+                name,
+            ) {
+                break;
             }
-            Ok(is_full)
-        })
+        }
+        Ok(())
     }
 }
