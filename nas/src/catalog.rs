@@ -40,7 +40,7 @@ pub(crate) enum Record {
         is_own: bool,
     },
     Root(FileId, Attributes),
-    /// What a name holds, in place of what an earlier record says.
+    /// The inode under a name. It replaces any earlier record of that name.
     Name {
         folder: FileId,
         name: Vec<u8>,

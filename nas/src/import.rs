@@ -275,7 +275,7 @@ impl Volume {
         Ok(mark.map(|mark| (found, mark)))
     }
 
-    /// What the tree has at the path of a key.
+    /// The entry at the path of a key.
     pub(crate) fn locate(&self, key: &str) -> Option<(Place, Found)> {
         let root = self.backing.find(self.backing.root.id).ok()?;
         let start = (Place::new(root.id, ""), root);

@@ -489,7 +489,7 @@ impl Builder<'_> {
             list.extend((!path.starts_with(STATE)).then(|| path.to_string_lossy().into_owned()));
         }
         restored.warnings.append(&mut self.warnings);
-        // What is left was deleted while the catalog was written.
+        // The remaining entries were deleted while the catalog was written.
         for entry in fs::read_dir(self.backing.state(STAGING))? {
             let path = entry?.path();
             fs::remove_file(&path).or_else(|_| fs::remove_dir_all(&path))?;

@@ -27,7 +27,7 @@ use crate::volume::Volume;
 
 const SOCKET: &str = "control";
 
-/// What to do with a path.
+/// An operation on a path.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
     /// Uploads the files.
@@ -100,7 +100,7 @@ pub struct Report {
     /// The state of the whole volume.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub volume: Option<Health>,
-    /// What the user should know or do next.
+    /// Remarks and next steps for the user.
     pub notes: Vec<String>,
 }
 
