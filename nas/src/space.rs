@@ -50,8 +50,16 @@ pub(crate) struct Space {
     is_stuck: AtomicBool,
     /// Set to end the pause after such an attempt.
     is_wanted: AtomicBool,
+    /// Whether that attempt failed, rather than found no file to free.
+    has_failed: AtomicBool,
     /// Why the fill stays above the high watermark.
     pub(crate) obstacle: Mutex<Option<String>>,
+}
+
+impl Space {
+    fn may_improve(&self) -> bool {
+        self.is_wanted.load(SeqCst) || !self.is_stuck.load(SeqCst)
+    }
 }
 
 /// A file that could migrate. The coldest is the least.
@@ -107,7 +115,17 @@ impl Volume {
 
     /// Whether a new writer should wait for space.
     pub(crate) fn is_short_of_space(&self) -> bool {
-        !self.space.is_stuck.load(SeqCst) && self.excess(self.settings.high, 0) > 0
+        self.space.may_improve() && self.excess(self.settings.high, 0) > 0
+    }
+
+    /// Makes writers wait again if a file that was open can now end the shortage.
+    pub(crate) fn writer_left(&self, file: &File) {
+        let excess = self.excess(self.settings.high, 0);
+        let is_enough = |meta| allocated(&meta) >= excess;
+        if excess > 0 && !self.space.has_failed.load(SeqCst) && file.metadata().is_ok_and(is_enough)
+        {
+            self.space.is_wanted.store(true, SeqCst);
+        }
     }
 
     pub(crate) fn await_space(&self) {
@@ -130,8 +148,7 @@ impl Volume {
         if !fits() {
             space.is_wanted.store(true, SeqCst);
         }
-        let may_improve = || space.is_wanted.load(SeqCst) || !space.is_stuck.load(SeqCst);
-        while !fits() && may_improve() && Instant::now() < deadline {
+        while !fits() && space.may_improve() && Instant::now() < deadline {
             std::thread::sleep(POLL);
         }
         match self.backing.capacity()?.available > bytes {
@@ -153,6 +170,7 @@ impl Volume {
             }
             if self.excess(self.settings.high, 0) == 0 {
                 space.is_stuck.store(false, SeqCst);
+                space.has_failed.store(false, SeqCst);
                 (retry, pause, *space.obstacle.lock()) = (Instant::now(), Duration::ZERO, None);
                 self.keep_ballast(true);
             } else if is_wanted || Instant::now() >= retry {
@@ -243,6 +261,7 @@ impl Volume {
             Err(error) => {
                 // Writers wait again as soon as a file is freed.
                 self.space.is_stuck.store(true, SeqCst);
+                self.space.has_failed.store(true, SeqCst);
                 *self.space.obstacle.lock() = Some(format!("{error:#}"));
                 if error.is::<NoBackup>() || failures.fetch_add(1, SeqCst) >= FAILURES_MAX {
                     return Err(error);
@@ -273,6 +292,7 @@ impl Volume {
                 .map(|found| allocated(&found.meta));
             if after.is_ok_and(|after| after < one.bytes) {
                 freed.fetch_add(1, SeqCst);
+                self.space.has_failed.store(false, SeqCst);
                 self.space.is_stuck.store(false, SeqCst);
             }
             Ok(())

@@ -398,13 +398,19 @@ def test_a_wait_for_space_stops_no_other_work_and_ends_if_nothing_is_freed(disk,
         with volume.mounted("--high", "10"), ThreadPoolExecutor(1) as pool:
             (volume.path / "old").touch()
             os.kill(server.run_file()["pid"], signal.SIGSTOP)
-            (volume.path / "large").write_bytes(BODY * 20)
+            # Nothing can be freed while the file is open, but that changes with its close.
+            with (volume.path / "large").open("wb") as file:
+                file.write(BODY * 20)
+                wait_for(lambda: volume.run("status")["volume"]["space_fault"])
+            assert "is open" in volume.run("status")["volume"]["space_fault"]
             waiting = pool.submit((volume.path / "new").write_bytes, b"new")
             wait_for((volume.backing / "new").exists)
             (volume.path / "old").unlink()
-            assert sorted(os.listdir(volume.path)) == ["large", "new"] and not waiting.done()
+            assert sorted(os.listdir(volume.path)) == ["large", "new"]
+            with pytest.raises(TimeoutError):
+                waiting.result(timeout=1)
             waiting.result()
-            wait_for(lambda: volume.run("status")["volume"]["space_fault"])
+            wait_for(lambda: "cannot" in volume.run("status")["volume"]["space_fault"])
             os.kill(server.run_file()["pid"], signal.SIGCONT)
             wait_for(lambda: volume.state("large") == "migrated")
 

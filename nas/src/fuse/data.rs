@@ -109,6 +109,9 @@ impl Mount {
         }
         if open.writers == 0 {
             open.writer = None;
+            if let Some(file) = open.reader.as_ref().filter(|_| writes) {
+                volume.writer_left(file);
+            }
         }
         if open.opens > 0 {
             return;
