@@ -1,9 +1,11 @@
 // The pages of the console, and the navigation that leads to them.
 
 import * as chains from "../cluster/chains.js";
+import * as events from "../cluster/events.js";
 import * as growth from "../cluster/growth.js";
 import * as jobs from "../cluster/jobs.js";
 import * as overview from "../cluster/overview.js";
+import * as replace from "../cluster/replace.js";
 import * as activity from "../pages/activity.js";
 import * as bucket from "../pages/bucket.js";
 import * as buckets from "../pages/buckets.js";
@@ -23,8 +25,10 @@ import * as users from "../pages/users.js";
 export const ROUTES = [
   { path: "/overview", title: "Overview", render: overview.render },
   { path: "/chains", title: "Chain map", render: chains.render },
+  { path: "/replace", title: "Replace a drive", render: replace.render },
   { path: "/growth", title: "Growth and drain", render: growth.render },
   { path: "/jobs", title: "Jobs and repairs", render: jobs.render },
+  { path: "/events", title: "Events", render: events.render },
   { path: "/buckets", title: "Buckets", render: buckets.render },
   { path: "/bucket", title: "Bucket settings", render: bucket.render },
   { path: "/objects", title: "Objects", render: objects.render },
@@ -50,9 +54,10 @@ export const ROUTES = [
 export const NAVIGATION = {
   Cluster: [
     { label: "Overview", icon: "chart", sections: ["overview"], admin: true },
-    { label: "Chain map", icon: "chain", sections: ["chains"], admin: true },
+    { label: "Chain map", icon: "chain", sections: ["chains", "replace"], admin: true },
     { label: "Growth and drain", icon: "grow", sections: ["growth"], admin: true },
     { label: "Jobs and repairs", icon: "jobs", sections: ["jobs"], admin: true },
+    { label: "Events", icon: "list", sections: ["events"], admin: true },
   ],
   Data: [
     {

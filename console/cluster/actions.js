@@ -1,15 +1,15 @@
 // The buttons that change drives and enclosures. A change that moves data shows its plan first.
 
-import { path, post, readOnly } from "../lib/api.js";
+import { ApiError, path, post, readOnly } from "../lib/api.js";
 import { confirmDialog, dialog, formDialog } from "../lib/dialog.js";
 import { h } from "../lib/dom.js";
 import { capitalized, plural } from "../lib/format.js";
 import { toast } from "../lib/toast.js";
-import { banner, button, prose } from "../lib/ui.js";
+import { banner, button, errorBanner, prose } from "../lib/ui.js";
 import { nameOf } from "./model.js";
 import { confirmPlan } from "./plan.js";
 
-/** @import { Enclosure, Subject } from "./model.js" */
+/** @import { Drive, Enclosure, Subject } from "./model.js" */
 /** @typedef {{signal: AbortSignal, refresh: () => Promise<void>}} Context */
 
 /** @type {[string, string][]} */
@@ -121,7 +121,7 @@ export function maintenance({ id, maintenance_seconds }, context) {
       intro: "Stopping the enclosure triggers no rebuild, and reduces redundancy until it returns.",
       fields: [{ name: "for", label: "Duration", type: "select", options: MAINTENANCE_SECONDS }],
       submit: "Start maintenance",
-      onSubmit: (values) => post(target, { for_seconds: Number(values.for) }),
+      onSubmit: (values) => startMaintenance(id, Number(values.for)),
     });
     if (started) await report(`Enclosure ${id} is in maintenance.`, context);
   };
@@ -129,6 +129,47 @@ export function maintenance({ id, maintenance_seconds }, context) {
   return maintenance_seconds === null
     ? button("Maintenance", start, options)
     : button("End maintenance", end, options);
+}
+
+/**
+ * Offers to force a maintenance that the cluster refuses.
+ * @param {number} id
+ * @param {number} for_seconds
+ * @returns {Promise<boolean>} Whether the maintenance started.
+ */
+async function startMaintenance(id, for_seconds) {
+  const target = route({ enclosure: id }, "maintenance");
+  try {
+    await post(target, { for_seconds });
+    return true;
+  } catch (error) {
+    if (!(error instanceof ApiError && error.status === 409)) throw error;
+    const effect = "If you force the maintenance and stop the enclosure, requests can fail.";
+    return confirmDialog({
+      title: `Enclosure ${id} is not safe to stop`,
+      body: [errorBanner(error), h("p", null, effect)],
+      submit: "Force maintenance",
+      danger: true,
+      action: () => post(target, { for_seconds, force: true }),
+    });
+  }
+}
+
+/**
+ * Switches the LED of a drive's bay. The API does not report its state, so there are two buttons.
+ * @param {Drive} drive
+ */
+export function locate({ id, enclosure, hardware }) {
+  /** @param {{off: boolean}} request */
+  const send = async (request) => {
+    const { bay, on } = await post(route({ drive: id }, "locate"), request);
+    toast(`The LED of bay ${bay} in enclosure ${enclosure} is ${on ? "on" : "off"}.`);
+  };
+  const options = { small: true, disabled: readOnly() || (!hardware?.bay && "The bay is unknown") };
+  return [
+    button("Locate", () => send({ off: false }), options),
+    button("LED off", () => send({ off: true }), options),
+  ];
 }
 
 /**

@@ -1,25 +1,28 @@
-// Draws the chains: enclosures in cabling order, each with its drive bays.
+// Draws the chains: enclosures in cabling order, each with its drives.
 
 import { h } from "../lib/dom.js";
 import { bytes, percent, plural } from "../lib/format.js";
 import { badge } from "../lib/ui.js";
-import { driveTone, fillOf, isMeasured, stateBadge, toneOf } from "./model.js";
+import { driveTone, fillOf, isMeasured, placeOf, stateBadge, toneOf } from "./model.js";
 
 /** @import { Chain, Drive, Enclosure } from "./model.js" */
 
 /**
  * An item is an enclosure or a drive, named by its id.
  * @typedef {object} MapView
- * @property {Map<number, Drive[]>} drives By enclosure, in the order of their slots.
+ * @property {Map<number, Drive[]>} drives By enclosure, in the order of their bays.
  * @property {Set<string>} draining The items that are draining.
  * @property {string} selected
  * @property {string} tabStop The only item that the Tab key reaches.
  */
 
-const BAYS_PER_ROW = 12;
+const DRIVES_PER_ROW = 12;
+/** A drive that shows the name of its bay is wider. */
+const BAYS_PER_ROW = 8;
 
-/** Marks that convey the state of a bay without colour. */
+/** Marks that convey the state of a drive without colour. */
 const MARKS = { good: "", info: "↑", warn: "!", bad: "×", neutral: "–" };
+const PREDICTION_MARK = "▲";
 
 /**
  * @param {Chain} chain
@@ -53,7 +56,8 @@ function chassis(enclosure, chain, view) {
   const position = chain.enclosures.indexOf(id);
   const tail = position === chain.enclosures.length - 1;
   const draining = view.draining.has(`${id}`);
-  const columns = `${Math.max(1, Math.min(drives.length, BAYS_PER_ROW))}`;
+  const perRow = drives.some((drive) => drive.hardware?.bay) ? BAYS_PER_ROW : DRIVES_PER_ROW;
+  const columns = `${Math.max(1, Math.min(drives.length, perRow))}`;
   const place = position === 0 ? "Head" : tail ? "Tail" : `#${position + 1}`;
   return h(
     "li",
@@ -97,22 +101,36 @@ function activity({ state, maintenance_seconds }, draining) {
  * @param {MapView} view
  */
 function bay(drive, draining, view) {
-  const tone = draining && drive.state === "healthy" ? "info" : driveTone(drive);
+  const predicts = drive.predicts_failure;
+  const tone = draining && drive.state === "healthy" && !predicts ? "info" : driveTone(drive);
   const fill = fillOf(drive.space);
   const label = [
-    `Enclosure ${drive.enclosure}, slot ${drive.slot}: ${drive.state}`,
+    `${placeOf(drive)}: ${drive.state}`,
+    predicts && "predicts failure",
     drive.label && `label ${drive.label}`,
     draining && "draining",
     drive.present && `${percent(fill)} full`,
   ];
   const title = label.filter(Boolean).join(", ");
-  return h("button", {
+  const attributes = {
     ...item(drive.id, `bay ${tone}`, view),
     title,
     "aria-label": title,
-    "data-mark": MARKS[tone],
+    "data-mark": predicts && tone === "warn" ? PREDICTION_MARK : MARKS[tone],
     style: { "--fill": `${Math.ceil(fill * 100)}%` },
-  });
+  };
+  const name = drive.hardware?.bay;
+  return h("button", attributes, name && h("small", null, shortBay(name)));
+}
+
+/**
+ * Fits a name such as `Slot 04` into three characters. A number is never cut, because the rest
+ * would name another bay.
+ * @param {string} name
+ */
+function shortBay(name) {
+  const short = name.replace(/^[a-z]{3,}[ _]?(?=\d+$)/i, "");
+  return short.length <= 3 ? short : "…";
 }
 
 /**
@@ -130,18 +148,19 @@ function item(id, classes, view) {
   };
 }
 
-/** Explains the colours and marks of the bays. */
+/** Explains the colours and marks of the drives. */
 export function legend() {
-  /** @type {[keyof typeof MARKS, string, string][]} */
+  /** @type {[keyof typeof MARKS, string, string, string?][]} */
   const entries = [
     ["good", "45%", "Healthy; the level shows the fill"],
     ["info", "30%", "Draining"],
-    ["warn", "90%", "Slow, returned, or 90% full"],
+    ["warn", "90%", "Slow, returned, too hot, or 90% full"],
+    ["warn", "30%", "Predicts failure", PREDICTION_MARK],
     ["bad", "0%", "Failing or missing"],
     ["neutral", "0%", "Replaced"],
   ];
-  const lines = entries.map(([tone, fill, text]) => {
-    const sample = { class: `bay ${tone}`, "data-mark": MARKS[tone], style: { "--fill": fill } };
+  const lines = entries.map(([tone, fill, text, mark = MARKS[tone]]) => {
+    const sample = { class: `bay ${tone}`, "data-mark": mark, style: { "--fill": fill } };
     return h("li", null, h("span", sample), text);
   });
   return h("ul", { class: "bay-legend" }, lines);

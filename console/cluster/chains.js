@@ -9,7 +9,7 @@ import { href } from "../lib/router.js";
 import { badge, card, empty, loading, pageHeader } from "../lib/ui.js";
 import { chainSection, neighbour } from "./chain-map.js";
 import { driveDetails, enclosureDetails, summary } from "./details.js";
-import { complete, driveTone } from "./model.js";
+import { byBay, complete, driveTone } from "./model.js";
 
 /** @import { Page } from "../lib/router.js" */
 /** @import { Drive, Enclosure, Moves, Status } from "./model.js" */
@@ -55,7 +55,7 @@ class ChainsPage {
     ]);
     const first = !this.status;
     this.status = status;
-    this.drives = Map.groupBy(drives, (drive) => drive.enclosure);
+    this.drives = Map.groupBy(drives.toSorted(byBay), (drive) => drive.enclosure);
     this.draining = new Set(moves.drains.map((drain) => `${drain.drive ?? drain.enclosure}`));
     this.draw();
     if (first && this.selected) this.itemOf(this.selected)?.focus();
@@ -76,7 +76,7 @@ class ChainsPage {
     return h(
       "div",
       { class: "toolbar" },
-      h("input", { ...box, placeholder: "Enclosure, host, drive UUID or label" }),
+      h("input", { ...box, placeholder: "Enclosure, host, UUID, serial or label" }),
       field({ name: "only", label: "Only problems", type: "checkbox", attributes: { onchange } }),
     );
   }
@@ -87,7 +87,8 @@ class ChainsPage {
     const sound = drives.every((drive) => ["good", "neutral"].includes(driveTone(drive)));
     if (this.onlyProblems && state === "up" && sound) return false;
     const search = this.search.toLowerCase();
-    if (drives.some((drive) => drive.label?.toLowerCase() === search)) return true;
+    const names = drives.flatMap((drive) => [drive.label, drive.hardware?.serial]);
+    if (names.some((name) => name?.toLowerCase() === search)) return true;
     if (/^\d{1,4}$/.test(search)) return id === Number(search);
     const named = (host ?? admin).toLowerCase().includes(search);
     return named || drives.some((drive) => drive.id.startsWith(search));

@@ -2,10 +2,13 @@
 
 import { h } from "../lib/dom.js";
 import { NONE, bytes, count, duration, percent } from "../lib/format.js";
+import { href } from "../lib/router.js";
 import { badge, banner, button, card, facts, progress } from "../lib/ui.js";
 import * as actions from "./actions.js";
 import { legend } from "./chain-map.js";
-import { fillOf, fillTone, isMeasured, stateBadge, toneOf } from "./model.js";
+import { hardwareFacts, healthFacts, healthWarning, identityFacts } from "./hardware.js";
+import { fillOf, fillTone, isMeasured, placeOf, stateBadge, toneOf } from "./model.js";
+import { needsReplacement } from "./replace.js";
 
 /** @import { Child } from "../lib/dom.js" */
 /** @import { Drive, Enclosure, Space, Status, Subject } from "./model.js" */
@@ -19,11 +22,13 @@ export function summary(status) {
   const states = Object.entries(status.drives.by_state).map(([state, drives]) =>
     h("li", null, stateBadge(state), h("strong", null, count(drives))),
   );
-  const help = "Select an enclosure or a bay for details. The arrow keys move through the map.";
+  const bays = "A drive shows its bay, if that is known. The others are in no physical order.";
+  const help = "Select an enclosure or a drive for details. The arrow keys move through the map.";
   return card(
     { title: "Drives" },
     h("ul", { class: "tally" }, states),
     legend(),
+    h("small", null, bays),
     h("small", null, help),
   );
 }
@@ -77,15 +82,17 @@ export function driveDetails(drive, enclosure, panel) {
   const draining = panel.draining.has(drive.id);
   const leaving = !replaced && (draining || panel.draining.has(`${enclosure.id}`));
   const subject = { drive: drive.id };
+  const guide = { class: "button small primary", href: href(["replace"], { drive: drive.id }) };
   return frame(
-    `Enclosure ${enclosure.id}, slot ${drive.slot}`,
+    placeOf(drive),
     panel,
+    healthWarning(drive),
     drive.reason && banner(toneOf(drive.state), drive.reason),
     drive.twins.length > 0 && banner("warn", `Also found in ${drive.twins.join("; ")}`),
     facts([
       ["State", [stateBadge(drive.state), " ", leaving && badge("Draining", "info")]],
+      ...identityFacts(drive, enclosure),
       ["UUID", h("code", null, drive.id)],
-      ["Host", enclosure.host ?? NONE],
       ["Folder", drive.folder ? h("code", null, drive.folder) : NONE],
       ["Label", drive.label ?? NONE],
       ["Shards", count(drive.shards)],
@@ -96,10 +103,14 @@ export function driveDetails(drive, enclosure, panel) {
     h(
       "div",
       { class: "actions" },
+      needsReplacement(drive) && h("a", guide, "Replace"),
+      actions.locate(drive),
       !replaced && [drainButton(subject, panel), actions.fail(subject, panel)],
       !replaced && actions.label(subject, drive.label ?? "", panel),
       (draining || replaced) && actions.remove(subject, drive.shards, panel),
     ),
+    drive.hardware && [h("h3", null, "Hardware"), hardwareFacts(drive.hardware)],
+    drive.hardware && [h("h3", null, "NVMe health"), healthFacts(drive.health)],
   );
 }
 

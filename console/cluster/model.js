@@ -1,8 +1,10 @@
 // The objects of the admin API that the cluster pages read (docs/reference/admin-api.md), and their
 // display.
 
+import { h } from "../lib/dom.js";
 import { capitalized } from "../lib/format.js";
-import { badge } from "../lib/ui.js";
+import { href } from "../lib/router.js";
+import { badge, prose } from "../lib/ui.js";
 
 /** @import { Tone } from "../lib/ui.js" */
 
@@ -53,9 +55,10 @@ import { badge } from "../lib/ui.js";
  * @typedef {object} Drive
  * @property {string} id
  * @property {number} enclosure
- * @property {number} slot
+ * @property {number} slot A logical number, which says nothing about the bay.
  * @property {string} state
  * @property {string} reason
+ * @property {string | null} [host]
  * @property {string | null} [folder]
  * @property {string | null} [label] The pool to which it belongs.
  * @property {string[]} twins
@@ -64,6 +67,30 @@ import { badge } from "../lib/ui.js";
  * @property {number} shards
  * @property {{percent: number} | null} scrub
  * @property {Space | null} space
+ * @property {boolean} draining
+ * @property {Hardware | null} [hardware] The last known values, if the drive is absent.
+ * @property {Health | null} [health]
+ * @property {boolean} [predicts_failure]
+ * @property {string[]} [warnings] The critical warnings of `health`, in words.
+ */
+
+/**
+ * @typedef {object} Hardware
+ * @property {string | null} bay The kernel's name of the physical slot.
+ * @property {string | null} serial
+ * @property {string | null} model
+ * @property {string | null} firmware
+ * @property {string | null} transport
+ * @property {string | null} device
+ * @property {string[]} targets
+ */
+
+/**
+ * @typedef {object} Health
+ * @property {number} wear_percent
+ * @property {number} spare_percent
+ * @property {number} temperature_celsius
+ * @property {number} media_errors
  */
 
 /**
@@ -153,11 +180,34 @@ export function fillTone(fill) {
 }
 
 /**
- * The tone of a drive's state, or a warning if it is healthy but too full for new volumes.
+ * The tone of a drive's state, or a warning if it is healthy but reports a critical warning or is
+ * too full for new volumes.
  * @param {Drive} drive
  */
-export function driveTone({ state, space }) {
-  return state === "healthy" && fillTone(fillOf(space)) === "bad" ? "warn" : toneOf(state);
+export function driveTone({ state, space, warnings = [] }) {
+  const troubled = warnings.length > 0 || fillTone(fillOf(space)) === "bad";
+  return state === "healthy" && troubled ? "warn" : toneOf(state);
+}
+
+/**
+ * Names a drive by its bay. Without one, it avoids any wording that could be taken for a bay.
+ * @param {Drive} drive
+ */
+export function placeOf({ enclosure, hardware, id }) {
+  const place = hardware?.bay ? `bay ${hardware.bay}` : nameOf({ drive: id });
+  return `Enclosure ${enclosure}, ${place}`;
+}
+
+const NATURAL = new Intl.Collator("en", { numeric: true });
+
+/**
+ * Orders drives by bay, followed by those whose bay is unknown.
+ * @param {Drive} a
+ * @param {Drive} b
+ */
+export function byBay(a, b) {
+  const [first, second] = [a.hardware?.bay ?? "", b.hardware?.bay ?? ""];
+  return Number(!first) - Number(!second) || NATURAL.compare(first, second) || a.slot - b.slot;
 }
 
 /** @param {Durability} durability */
@@ -168,6 +218,21 @@ export function nines({ nines }) {
 /** @param {string} id */
 export function shortId(id) {
   return id.slice(0, 8);
+}
+
+/**
+ * A message of the server, with short links in place of the UUIDs of drives. Commands keep theirs.
+ * @param {string} text
+ */
+export function linked(text) {
+  /** @param {string} id */
+  const link = (id) => h("a", { href: href(["chains"], { select: id }), title: id }, shortId(id));
+  const parts = prose(capitalized(text)).map((part) => {
+    if (typeof part !== "string") return [part];
+    const pieces = part.split(/(?<=\b[Dd]rive )([0-9a-f]{32})\b/);
+    return pieces.map((piece, index) => (index % 2 ? link(piece) : piece));
+  });
+  return parts.flat();
 }
 
 /** @param {Subject} subject */

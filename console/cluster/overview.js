@@ -2,12 +2,12 @@
 
 import { get } from "../lib/api.js";
 import { h, patch } from "../lib/dom.js";
-import { bytes, capitalized, count, percent, plural, rate } from "../lib/format.js";
+import { bytes, count, percent, plural, rate } from "../lib/format.js";
 import { poll } from "../lib/poll.js";
 import { href } from "../lib/router.js";
-import { badge, banner, card, loading, pageHeader, progress, prose, statistic } from "../lib/ui.js";
+import { badge, banner, card, loading, pageHeader, progress, statistic } from "../lib/ui.js";
 import { chart } from "./chart.js";
-import { fillOf, fillTone, nines } from "./model.js";
+import { fillOf, fillTone, linked, nines } from "./model.js";
 import { movement, volumes } from "./repairs.js";
 
 /** @import { Page } from "../lib/router.js" */
@@ -95,10 +95,12 @@ function header({ healthy, metadata, cluster, profile }) {
 function findings({ reasons, warnings }) {
   /** @param {string[]} texts */
   const list = (texts) =>
-    h("ul", { class: "findings" }, texts.map((text) => h("li", null, prose(capitalized(text)))));
+    h("ul", { class: "findings" }, texts.map((text) => h("li", null, linked(text))));
   const summary = h("summary", null, plural(warnings.length, "warning"));
+  // A long list scrolls, and some browsers hide the scroll bar.
+  const total = reasons.length > 3 && h("strong", null, plural(reasons.length, "problem"));
   return [
-    reasons.length > 0 && h("div", { key: "reasons" }, banner("bad", list(reasons))),
+    reasons.length > 0 && h("div", { key: "reasons" }, banner("bad", total, list(reasons))),
     warnings.length > 0 &&
       h("div", { key: "warnings" }, banner("warn", h("details", null, summary, list(warnings)))),
   ];

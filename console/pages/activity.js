@@ -2,15 +2,16 @@
 
 import { post } from "../lib/api.js";
 import { h, patch } from "../lib/dom.js";
-import { plural, time } from "../lib/format.js";
+import { time } from "../lib/format.js";
 import { poll } from "../lib/poll.js";
 import { href } from "../lib/router.js";
-import { badge, banner, button, card, pageHeader } from "../lib/ui.js";
+import { badge, button, card, pageHeader } from "../lib/ui.js";
 import { rankingTable, requestTable, totals } from "./activity-tables.js";
+import { select, silence } from "./common.js";
 import { hasStatus } from "./s3.js";
 
 /** @import { Page } from "../lib/router.js" */
-/** @import { Coverage, Ranking, Recent } from "./activity-tables.js" */
+/** @import { Ranking, Recent } from "./activity-tables.js" */
 
 /**
  * The choices of the user. The address of the page holds them, so that it can be shared.
@@ -25,7 +26,6 @@ const WINDOWS = [["", "1 minute"], ["10", "10 seconds"], ["300", "5 minutes"]];
 
 const RANKED_MAX = 10;
 const REQUESTS_MAX = 200;
-const SILENT_MAX = 8;
 
 /** @param {Page} page */
 export function render(page) {
@@ -46,7 +46,8 @@ export function render(page) {
     return () => {
       shownAt = Date.now();
       const total = found.users ?? found.buckets;
-      patch(warning, silence(Object.values(found)));
+      const silent = Object.values(found).flatMap((answer) => answer?.silent ?? []);
+      patch(warning, silence(silent, "gateway", "gateways"));
       patch(summary, total && totals(total));
       users.set(found.users, wanted.by);
       buckets.set(found.buckets, wanted.by);
@@ -174,20 +175,6 @@ function pausablePoll(page, fetchData) {
   };
 }
 
-/** @param {(Coverage | null)[]} answers */
-function silence(answers) {
-  const silent = [...new Set(answers.flatMap((answer) => answer?.silent ?? []))].sort();
-  const more = silent.length > SILENT_MAX ? ` and ${silent.length - SILENT_MAX} more` : "";
-  return (
-    silent.length > 0 &&
-    banner(
-      "warn",
-      h("strong", null, `${plural(silent.length, "gateway")} did not answer`),
-      `, so this page is incomplete: ${silent.slice(0, SILENT_MAX).join(", ")}${more}.`,
-    )
-  );
-}
-
 /**
  * @param {View} view
  * @param {Choose} choose
@@ -217,20 +204,4 @@ function nameFilter(label, value, apply) {
   const attributes = { type: "search", placeholder: "All", spellcheck: "false", value };
   const box = h("input", { ...attributes, onchange, oninput: onchange });
   return h("label", { class: "choice" }, label, box);
-}
-
-/**
- * @param {string} label
- * @param {[string, string][]} options
- * @param {string} chosen
- * @param {(value: string) => void} apply
- */
-function select(label, options, chosen, apply) {
-  /** @param {{currentTarget: HTMLSelectElement}} event */
-  const onchange = (event) => apply(event.currentTarget.value);
-  const items = options.map(([value, text]) =>
-    h("option", { value, selected: value === chosen }, text),
-  );
-  const list = h("select", { "aria-label": label, onchange }, items);
-  return h("label", { class: "choice" }, label, list);
 }

@@ -2,7 +2,7 @@
 
 import { request } from "../lib/api.js";
 import { h } from "../lib/dom.js";
-import { NONE, count } from "../lib/format.js";
+import { NONE, count, plural } from "../lib/format.js";
 import { href } from "../lib/router.js";
 import { badge, banner, button } from "../lib/ui.js";
 
@@ -13,6 +13,7 @@ import { badge, banner, button } from "../lib/ui.js";
 /** @typedef {(action: string) => string | false} Denied Gives the reason to disable a control. */
 
 const BADGES_MAX = 6;
+const SILENT_MAX = 8;
 
 /** Control characters, and those that are invisible or reorder the text around them. */
 const HIDDEN = /([\p{Cc}\u200b\u200e\u200f\u2028-\u202e\u2066-\u2069\ufeff])/u;
@@ -182,4 +183,40 @@ export function badges(names, tone) {
   const more = names.length - shown.length;
   const rest = names.length === 0 ? NONE : more > 0 && `and ${count(more)} more`;
   return inline(shown, h("span", { class: "muted" }, rest));
+}
+
+/**
+ * A labelled list that applies a choice at once.
+ * @param {string} label
+ * @param {[string, string][]} options
+ * @param {string} chosen
+ * @param {(value: string) => void} apply
+ */
+export function select(label, options, chosen, apply) {
+  /** @param {{currentTarget: HTMLSelectElement}} event */
+  const onchange = (event) => apply(event.currentTarget.value);
+  const items = options.map(([value, text]) =>
+    h("option", { value, selected: value === chosen }, text),
+  );
+  const list = h("select", { "aria-label": label, onchange }, items);
+  return h("label", { class: "choice" }, label, list);
+}
+
+/**
+ * A warning about the processes whose part of a page is missing, if there are any.
+ * @param {string[]} addresses
+ * @param {string} noun
+ * @param {string} nouns
+ */
+export function silence(addresses, noun, nouns) {
+  const silent = [...new Set(addresses)].sort();
+  const more = silent.length > SILENT_MAX ? ` and ${silent.length - SILENT_MAX} more` : "";
+  return (
+    silent.length > 0 &&
+    banner(
+      "warn",
+      h("strong", null, `${plural(silent.length, noun, nouns)} did not answer`),
+      `, so this page is incomplete: ${silent.slice(0, SILENT_MAX).join(", ")}${more}.`,
+    )
+  );
 }

@@ -35,8 +35,8 @@ def button(scope, name):
     return scope.get_by_role("button", name=name, exact=True)
 
 
-def bay(page, enclosure, slot):
-    return page.locator(f'.bay[aria-label^="Enclosure {enclosure}, slot {slot}:"]')
+def bay(page, drive):
+    return page.locator(f'.bay[data-key="{drive["id"]}"]')
 
 
 def details(page):
@@ -119,7 +119,7 @@ def test_a_lost_drive_appears_on_the_map_and_is_rebuilt(console, server):
     page = console.open("#/chains")
     cluster.wait_for(lambda: query(server, "status")["space"]["used"] >= 8 << 20)
     drive = max(query(server, "drive", "list"), key=lambda one: one["space"]["used"])
-    lost = bay(page, drive["enclosure"], drive["slot"])
+    lost = bay(page, drive)
     lost.click()
     expect(details(page)).to_contain_text(drive["id"])
     expect(lost).to_have_attribute("data-mark", "")
@@ -227,16 +227,17 @@ def test_200_enclosures_can_be_searched_and_walked_by_keyboard(console):
     page.get_by_label("Only problems").focus()
     for key in ["Tab", "ArrowDown", "ArrowRight", "ArrowRight", "Enter"]:
         page.keyboard.press(key)
-    expect(details(page)).to_contain_text("Enclosure 161, slot 1")
-    drives[160 * 24 + 1] |= {"state": "failing", "reason": MARKUP}
+    expect(details(page)).to_contain_text("Enclosure 161, drive 00a10001")
+    drive = drives[160 * 24 + 1]
+    drive |= {"state": "failing", "reason": MARKUP}
     status["enclosures"][160]["host"] = MARKUP
     expect(details(page).get_by_text(MARKUP)).to_have_count(2)
-    expect(bay(page, 161, 1)).to_be_focused()
+    expect(bay(page, drive)).to_be_focused()
     console.screenshot("chain-map-200")
     page.keyboard.press("Tab")
     expect(page.locator('button[aria-label="Close the details"]')).to_be_focused()
     page.keyboard.press("Escape")
-    expect(bay(page, 161, 1)).to_be_focused()
+    expect(bay(page, drive)).to_be_focused()
 
     page.get_by_label("Only problems").check()
     expect(page.locator(".plate strong")).to_have_text(["Enclosure 161"])

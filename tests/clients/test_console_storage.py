@@ -99,7 +99,7 @@ def test_labelled_drives_form_a_pool_for_a_class(console, server):
 
     console.link("QLC").click()
     expect(page.locator(".plate strong")).to_have_count(2)
-    page.get_by_role("button", name="Enclosure 1, slot 0: healthy, label QLC").click()
+    page.locator('.bay[title^="Enclosure 1,"][title*=": healthy, label QLC"]').first.click()
     console.button("Set label").click()
     console.submit("Save", {"Label": ""})
     expect(refusal(page)).to_contain_text("SLOW")
