@@ -152,6 +152,69 @@ groups:
             and drain it if it stays slow.
           runbook_url: docs/operations/alerts.md#enfiladedriveslow
 
+      - alert: EnfiladeDrivePredictsFailure
+        expr: >-
+          (enfilade_drive_predicts_failure == 1)
+          * on (job, instance, drive) group_left (bay, serial) enfilade_drive_info
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            drive {{ $labels.serial }} (bay {{ $labels.bay }} of {{ $labels.instance }})
+            predicts its failure
+          description: >-
+            `enfilade drive list` shows the warning, and whether the drive is being drained. Replace
+            it once it is drained.
+          runbook_url: docs/operations/alerts.md#enfiladedrivepredictsfailure
+
+      - alert: EnfiladeDriveWorn
+        expr: >-
+          (enfilade_drive_wear_ratio >= 0.9)
+          * on (job, instance, drive) group_left (bay, serial) enfilade_drive_info
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            drive {{ $labels.serial }} (bay {{ $labels.bay }} of {{ $labels.instance }})
+            has used {{ $value | humanizePercentage }} of its rated endurance
+          description: >-
+            Plan its replacement. Wear alone starts no drain.
+          runbook_url: docs/operations/alerts.md#enfiladedriveworn
+
+      - alert: EnfiladeDriveHot
+        # Bit 1 of the critical warning: the drive is outside its own temperature thresholds.
+        expr: >-
+          (
+            enfilade_drive_temperature_celsius >= 70
+            or enfilade_drive_temperature_celsius
+            and floor(enfilade_drive_critical_warning / 2) % 2 == 1
+          )
+          * on (job, instance, drive) group_left (bay, serial) enfilade_drive_info
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            drive {{ $labels.serial }} (bay {{ $labels.bay }} of {{ $labels.instance }})
+            is at {{ $value }} °C
+          description: >-
+            The drive may throttle or shut down. Check the fans and the airflow of its enclosure.
+          runbook_url: docs/operations/alerts.md#enfiladedrivehot
+
+      - alert: EnfiladeDriveMediaErrors
+        expr: >-
+          (enfilade_drive_media_errors - min_over_time(enfilade_drive_media_errors[1h]) > 0)
+          * on (job, instance, drive) group_left (bay, serial) enfilade_drive_info
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            drive {{ $labels.serial }} (bay {{ $labels.bay }} of {{ $labels.instance }})
+            has {{ $value }} new media errors
+          description: >-
+            Reads use parity instead. Drain and replace the drive if the count keeps growing.
+          runbook_url: docs/operations/alerts.md#enfiladedrivemediaerrors
+
       - alert: EnfiladeScrubLate
         expr: >-
           enfilade_storage_node_scrub_oldest_seconds

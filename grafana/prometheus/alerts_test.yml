@@ -1221,3 +1221,140 @@ tests:
                 No other alert can fire. Check the service discovery URLs of the scrape
                 configuration.
               runbook_url: docs/operations/alerts.md#enfiladenotargets
+
+  - name: a predicted failure names the bay and the serial number until the drive is removed
+    interval: 1m
+    input_series:
+      - series: >-
+          enfilade_drive_info{job="enfilade", instance="n", drive="a", serial="SA", bay="4"}
+        values: "1x10"
+      - series: >-
+          enfilade_drive_info{job="enfilade", instance="n", drive="b", serial="SB", bay="5"}
+        values: "1x10"
+      - series: 'enfilade_drive_predicts_failure{job="enfilade", instance="n", drive="a"}'
+        values: "0x2 1x3 stale"
+      - series: 'enfilade_drive_predicts_failure{job="enfilade", instance="n", drive="b"}'
+        values: "0x10"
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: EnfiladeDrivePredictsFailure
+        exp_alerts: []
+      - eval_time: 4m
+        alertname: EnfiladeDrivePredictsFailure
+        exp_alerts:
+          - exp_labels:
+              {severity: warning, job: enfilade, instance: n, drive: a, serial: SA, bay: "4"}
+            exp_annotations:
+              summary: "drive SA (bay 4 of n) predicts its failure"
+              description: >-
+                `enfilade drive list` shows the warning, and whether the drive is being drained.
+                Replace it once it is drained.
+              runbook_url: docs/operations/alerts.md#enfiladedrivepredictsfailure
+      - eval_time: 8m
+        alertname: EnfiladeDrivePredictsFailure
+        exp_alerts: []
+
+  - name: a drive is worn from 90 % of its endurance
+    interval: 1m
+    input_series:
+      - series: >-
+          enfilade_drive_info{job="enfilade", instance="n", drive="a", serial="SA", bay="4"}
+        values: "1x10"
+      - series: 'enfilade_drive_wear_ratio{job="enfilade", instance="n", drive="a"}'
+        values: "0.89x4 0.9x5"
+    alert_rule_test:
+      - eval_time: 4m
+        alertname: EnfiladeDriveWorn
+        exp_alerts: []
+      - eval_time: 6m
+        alertname: EnfiladeDriveWorn
+        exp_alerts:
+          - exp_labels:
+              {severity: warning, job: enfilade, instance: n, drive: a, serial: SA, bay: "4"}
+            exp_annotations:
+              summary: "drive SA (bay 4 of n) has used 90% of its rated endurance"
+              description: >-
+                Plan its replacement. Wear alone starts no drain.
+              runbook_url: docs/operations/alerts.md#enfiladedriveworn
+
+  - name: a drive is hot at 70 degrees or by its own threshold, but not by another warning
+    interval: 1m
+    input_series:
+      - series: >-
+          enfilade_drive_info{job="enfilade", instance="n", drive="a", serial="SA", bay="4"}
+        values: "1x20"
+      - series: >-
+          enfilade_drive_info{job="enfilade", instance="n", drive="b", serial="SB", bay="5"}
+        values: "1x20"
+      - series: >-
+          enfilade_drive_info{job="enfilade", instance="n", drive="c", serial="SC", bay="unknown"}
+        values: "1x20"
+      - series: 'enfilade_drive_temperature_celsius{job="enfilade", instance="n", drive="a"}'
+        values: "70x10 50x9"
+      - series: 'enfilade_drive_critical_warning{job="enfilade", instance="n", drive="a"}'
+        values: "0x20"
+      - series: 'enfilade_drive_temperature_celsius{job="enfilade", instance="n", drive="b"}'
+        values: "69x20"
+      - series: 'enfilade_drive_critical_warning{job="enfilade", instance="n", drive="b"}'
+        values: "5x20"
+      - series: 'enfilade_drive_temperature_celsius{job="enfilade", instance="n", drive="c"}'
+        values: "60x20"
+      - series: 'enfilade_drive_critical_warning{job="enfilade", instance="n", drive="c"}'
+        values: "6x10 4x9"
+    alert_rule_test:
+      - eval_time: 4m
+        alertname: EnfiladeDriveHot
+        exp_alerts: []
+      - eval_time: 6m
+        alertname: EnfiladeDriveHot
+        exp_alerts:
+          - exp_labels:
+              {severity: warning, job: enfilade, instance: n, drive: a, serial: SA, bay: "4"}
+            exp_annotations:
+              summary: "drive SA (bay 4 of n) is at 70 °C"
+              description: >-
+                The drive may throttle or shut down. Check the fans and the airflow of its
+                enclosure.
+              runbook_url: docs/operations/alerts.md#enfiladedrivehot
+          - exp_labels:
+              {severity: warning, job: enfilade, instance: n, drive: c, serial: SC, bay: "unknown"}
+            exp_annotations:
+              summary: "drive SC (bay unknown of n) is at 60 °C"
+              description: >-
+                The drive may throttle or shut down. Check the fans and the airflow of its
+                enclosure.
+              runbook_url: docs/operations/alerts.md#enfiladedrivehot
+      - eval_time: 12m
+        alertname: EnfiladeDriveHot
+        exp_alerts: []
+
+  - name: new media errors alarm for an hour, and old ones do not
+    interval: 1m
+    input_series:
+      - series: >-
+          enfilade_drive_info{job="enfilade", instance="n", drive="a", serial="SA", bay="4"}
+        values: "1x80"
+      - series: >-
+          enfilade_drive_info{job="enfilade", instance="n", drive="b", serial="SB", bay="5"}
+        values: "1x80"
+      - series: 'enfilade_drive_media_errors{job="enfilade", instance="n", drive="a"}'
+        values: "2x9 5x70"
+      - series: 'enfilade_drive_media_errors{job="enfilade", instance="n", drive="b"}'
+        values: "_x5 40x75"
+    alert_rule_test:
+      - eval_time: 9m
+        alertname: EnfiladeDriveMediaErrors
+        exp_alerts: []
+      - eval_time: 11m
+        alertname: EnfiladeDriveMediaErrors
+        exp_alerts:
+          - exp_labels:
+              {severity: warning, job: enfilade, instance: n, drive: a, serial: SA, bay: "4"}
+            exp_annotations:
+              summary: "drive SA (bay 4 of n) has 3 new media errors"
+              description: >-
+                Reads use parity instead. Drain and replace the drive if the count keeps growing.
+              runbook_url: docs/operations/alerts.md#enfiladedrivemediaerrors
+      - eval_time: 75m
+        alertname: EnfiladeDriveMediaErrors
+        exp_alerts: []

@@ -19,6 +19,7 @@ SECTIONS = {
     "enfilade_remote_": "Remotes",
     "enfilade_cluster_": "Metadata service",
     "enfilade_storage_node_": "Storage node",
+    "enfilade_drive_": "Drive hardware",
     "enfilade_nas_": "NAS volumes",
     "": "Process",
 }

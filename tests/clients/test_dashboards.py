@@ -65,10 +65,10 @@ def test_the_schema_rejects_misspelt_keys_and_wrong_values(tmp_path):
     assert rejected == set(mistakes), output
 
 
-def test_the_eight_dashboards_link_to_each_other():
+def test_the_nine_dashboards_link_to_each_other():
     dashboards = monitoring.dashboards()
-    names = {"overview", "chains", "s3", "metadata", "growth", "tiering", "nas", "efficiency"}
-    assert set(dashboards) == names
+    names = "overview chains drives s3 metadata growth tiering nas efficiency"
+    assert sorted(dashboards) == sorted(names.split())
     for name, dashboard in dashboards.items():
         assert dashboard["uid"] == f"enfilade-{name}"
         (link,) = dashboard["links"]

@@ -25,8 +25,19 @@ KEYS = ["cold", *(f"hot-{number}" for number in range(12))]
 REPAIR_ALERTS = "EnfiladeDriveFailing|EnfiladeVolumes.*|EnfiladeFragmentsNotRepaired"
 # If ENFILADE_SKIP lists one of these, no NAS volume is watched, and the tests that need one skip.
 NAS_NEEDS = ("root", "fuse", "loop")
-# Only a race with a failure produces this metric, so it keeps its row if the run misses it.
-RARE = {"enfilade_storage_node_refused_total"}
+# These metrics keep their rows if the run misses them.
+RARE = {
+    # Only a race with a failure produces it.
+    "enfilade_storage_node_refused_total",
+    # They need block devices, and all but `info` need NVMe.
+    "enfilade_drive_critical_warning",
+    "enfilade_drive_info",
+    "enfilade_drive_media_errors",
+    "enfilade_drive_predicts_failure",
+    "enfilade_drive_spare_ratio",
+    "enfilade_drive_temperature_celsius",
+    "enfilade_drive_wear_ratio",
+}
 # These panels show only faults that the fixtures do not cause, or moves that outlast a scrape.
 MAY_BE_EMPTY = {
     ("overview", "Background workers down"),
@@ -35,6 +46,17 @@ MAY_BE_EMPTY = {
     ("chains", "Rejected requests"),
     ("growth", "Time left"),
     ("metadata", "Stopped replicas"),
+    # The drives of the fixtures are folders, which have no identity or health.
+    ("drives", "Predicted failures"),
+    ("drives", "Highest wear"),
+    ("drives", "Highest temperature"),
+    ("drives", "Critical warnings"),
+    ("drives", "Media errors"),
+    ("drives", "Wear"),
+    ("drives", "Spare capacity"),
+    ("drives", "Temperature"),
+    ("drives", "Models and firmware"),
+    ("drives", "Transports"),
 }
 
 
