@@ -45,12 +45,14 @@ library_dependencies() {
 
 # stage FOLDER PREFIX ZSH_FOLDER: fills the folder with the files to be installed under the prefix.
 stage() {
-  local to=$1 prefix=$2 zsh=$3
+  local to=$1 prefix=$2 zsh=$3 unit
   local doc=$to/share/doc/enfilade
   mkdir -p "$to"/{bin,lib/systemd/system,lib/sysusers.d} "$doc" \
     "$to"/share/{bash-completion/completions,enfilade/grafana,fish/vendor_completions.d,"zsh/$zsh"}
   cp "$binary" "$to/bin/enfilade"
-  sed "s|\([=:]\)/usr/|\1$prefix/|" packaging/enfilade.service >"$to/lib/systemd/system/enfilade.service"
+  for unit in enfilade.service enfilade-drives.service; do
+    sed "s|\([=:]\)/usr/|\1$prefix/|" "packaging/$unit" >"$to/lib/systemd/system/$unit"
+  done
   cp packaging/sysusers.conf "$to/lib/sysusers.d/enfilade.conf"
 
   "${generator[@]}" completions bash >"$to/share/bash-completion/completions/enfilade"

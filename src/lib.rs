@@ -22,6 +22,9 @@ use self::command::cluster::ClusterCommand;
 /// The time that blocking tasks get to finish at shutdown before the process exits anyway.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// Threads start only when needed. Each hung drive keeps about 30, and a whole enclosure may hang.
+const BLOCKING_THREADS: usize = 2048;
+
 #[doc(hidden)]
 pub fn main() -> ExitCode {
     if let Some(code) = enfilade_formats::run_if_child() {
@@ -50,6 +53,7 @@ fn run(command: Command) -> Result<()> {
     }
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
+        .max_blocking_threads(BLOCKING_THREADS)
         .build();
     let runtime = runtime.context("failed to start the async runtime")?;
     let result = runtime.block_on(command::run(command));

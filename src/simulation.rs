@@ -31,7 +31,11 @@ pub async fn node(
     specs: Vec<DriveSpec>,
     stop: CancellationToken,
 ) -> Result<()> {
-    let drives = DriveSources { specs, shelf: None };
+    let drives = DriveSources {
+        specs,
+        shelf: None,
+        config: None,
+    };
     process::serve(config, Some(drives), false, stop).await
 }
 

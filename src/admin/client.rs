@@ -209,6 +209,16 @@ impl AdminClient {
         Ok(bytes)
     }
 
+    /// The metrics of the process, as text.
+    ///
+    /// # Errors
+    /// As for [`AdminClient::get`].
+    pub async fn metrics(&self) -> Result<String> {
+        let (status, bytes) = self.send(Method::GET, "/metrics", Bytes::new()).await?;
+        ensure!(status.is_success(), "{}: HTTP status {status}", self.base);
+        Ok(String::from_utf8_lossy(&bytes).into_owned())
+    }
+
     /// Whether the probe `/health/PART` succeeds within two seconds.
     pub async fn is(&self, part: &str) -> bool {
         let path = format!("/health/{part}");

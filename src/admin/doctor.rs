@@ -1,7 +1,7 @@
 //! The cluster's part of `enfilade doctor`. Every process examines its host ([`host`]) and probes
 //! the ports of every enclosure; [`judge`] is a pure function of their reports.
 //!
-//! Nothing here waits for the metadata service, so the checks also work without a quorum.
+//! The checks of hosts and ports also work without a quorum of the metadata replicas.
 
 pub mod host;
 pub mod judge;
@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use enfilade_core::api::root::RootView;
+use enfilade_core::client::documents::DocumentCache;
 use enfilade_core::env::Env;
 use enfilade_host::limits::Limits;
 use enfilade_placement::{Enclosure, EnclosureState};
@@ -18,10 +19,13 @@ use futures::StreamExt as _;
 use self::judge::{ClockOffset, Observation};
 use crate::api::routes::Admin;
 use crate::client::AdminClient;
+use crate::hardware::Inventory;
+use crate::health::Sources;
 use crate::local;
 use crate::model::doctor::{Diagnosis, Examination};
-use crate::model::{LocalQuery, LocalReport};
-use crate::status::ports;
+use crate::model::{Drive, LocalQuery, LocalReport, Status};
+use crate::status::gather::Volumes;
+use crate::status::{self, Facts, ports};
 
 /// The time that a process has for its report. It covers its probes and [`host::examine`].
 const REPORT_TIMEOUT: Duration = Duration::from_secs(8);
@@ -42,8 +46,11 @@ impl Admin {
             requests.push(self.observe(&view, one, &query));
         }
         let requests = futures::stream::iter(requests).buffer_unordered(ports::IN_FLIGHT);
-        let (own, mut observations) =
-            tokio::join!(self.examine(&query), requests.collect::<Vec<_>>());
+        let (own, mut observations, (drives, status)) = tokio::join!(
+            self.examine(&query),
+            requests.collect::<Vec<_>>(),
+            self.state()
+        );
         observations.sort_by_key(|one| one.enclosure);
         let is_own = |one: &&Enclosure| own.enclosures.contains(&one.id.get());
         if !remote.iter().any(is_own) {
@@ -56,8 +63,28 @@ impl Admin {
         }
         Diagnosis {
             enclosures: all.len(),
-            ..judge::cluster(&observations, view.topology.drives.values())
+            ..judge::cluster(&observations, &drives, &status)
         }
+    }
+
+    /// The drives and the status. Without a quorum, only the last known states of the drives.
+    async fn state(&self) -> (Vec<Drive>, Status) {
+        let processes = self.processes();
+        if self.has_quorum().await
+            && let Ok(facts) = self.facts_with(Volumes::Sums, Sources::Processes).await
+        {
+            return (
+                status::drives::list(&facts, &processes),
+                status::build(&facts, &processes),
+            );
+        }
+        let documents = self.documents().map(DocumentCache::current);
+        let facts = Facts {
+            view: RootView::clone(&self.monitor.view()),
+            inventory: Inventory::new(&documents.unwrap_or_default()),
+            ..Facts::default()
+        };
+        (status::drives::list(&facts, &processes), Status::default())
     }
 
     /// Examines this process's host, and probes all ports of the enclosures that the query names.
@@ -67,7 +94,8 @@ impl Admin {
         let probed = view.topology.enclosures.values();
         let probed = probed.filter(|one| query.probe.contains(&one.id.get()));
         let (limits, folders) = (Limits::of_process(), self.local.folders());
-        let (host, unreachable, quorum) = tokio::join!(
+        let (drive_faults, host, unreachable, quorum) = tokio::join!(
+            self.local.faults(&view),
             host::examine(&limits, folders),
             ports::unreachable_with_admin(probed.collect()),
             self.has_quorum(),
@@ -81,6 +109,7 @@ impl Admin {
                 host,
                 quorum,
                 received_ms,
+                drive_faults,
                 replied_ms: clock.wall_ms(),
             }),
             ..LocalReport::default()

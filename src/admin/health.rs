@@ -13,6 +13,7 @@ use crate::api::cluster::jobs;
 use crate::api::remotes;
 use crate::api::routes::Admin;
 use crate::backups;
+use crate::hardware::{self, Inventory};
 use crate::status::gather::{Volumes, gather};
 use crate::status::{self, Facts};
 use crate::status::{metrics, ports};
@@ -64,7 +65,10 @@ impl Admin {
     pub(super) fn health_metrics(&self) -> prometheus::Result<Vec<MetricFamily>> {
         let ready = self.ready.get().is_some() && self.monitor.is_confirmed();
         let ready = ready && !lacks_drives(&self.monitor.view());
-        metrics::gather(ready, self.monitor.status().as_deref())
+        let mut families = metrics::gather(ready, self.monitor.status().as_deref())?;
+        let (devices, view) = (self.local.devices.lock().clone(), self.monitor.view());
+        families.extend(hardware::metrics::gather(devices, &view.topology)?);
+        Ok(families)
     }
 
     /// The gauges of the fullest quotas, if this process exports the status.
@@ -153,6 +157,7 @@ impl Admin {
         let gathered = async {
             let mut facts = gather(metadata.as_ref(), &processes, volumes, inspector).await?;
             facts.documents = self.documents()?.refresh().await?;
+            facts.inventory = Inventory::new(&facts.documents).with(&facts.inspection);
             anyhow::Ok(facts)
         };
         let gathered = timeout(FACTS_TIMEOUT, gathered).await;

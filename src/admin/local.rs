@@ -2,22 +2,29 @@
 
 mod reclaim;
 
+use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt as _;
-use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock, Weak};
+use std::time::Duration;
 
 use enfilade_core::api::MetadataClient;
 use enfilade_core::api::root::RootView;
 use enfilade_core::env;
+use enfilade_placement::EnclosureId;
 use enfilade_storage_node::engine::Engine;
 use enfilade_storage_node::server::StorageNode;
+use futures::future::join_all;
 use parking_lot::Mutex;
 
 use self::reclaim::Reclaimable;
 use crate::doctor::host::Folders;
+use crate::hardware::local::LocalDevices;
 use crate::model::{FileSystem, LocalDrive, LocalReport};
+
+/// The time that a drive has for the probe of `doctor`.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The storage nodes of this process.
 #[derive(Default)]
@@ -26,6 +33,9 @@ pub struct LocalDrives {
     /// Locked for a whole report, so that a hung device blocks one thread and not one per request.
     reclaimable: Arc<tokio::sync::Mutex<Reclaimable>>,
     metadata_folder: OnceLock<PathBuf>,
+    /// The configuration file, from which the node takes further drives.
+    pub config: OnceLock<PathBuf>,
+    pub(crate) devices: Mutex<LocalDevices>,
 }
 
 impl LocalDrives {
@@ -63,18 +73,19 @@ impl LocalDrives {
         view: &RootView,
     ) -> LocalReport {
         let mut reclaimable = Arc::clone(&self.reclaimable).lock_owned().await;
-        let (mut enclosures, mut engines) = (Vec::new(), Vec::new());
-        for node in self.nodes() {
-            let enclosure = node.identity().enclosure.get();
-            enclosures.push(enclosure);
-            engines.extend(node.engines().into_iter().map(|one| (enclosure, one)));
-        }
+        let (enclosures, engines, devices) = (
+            self.enclosures(),
+            self.engines(),
+            self.devices.lock().clone(),
+        );
         let all = engines.iter().map(|(_, engine)| engine);
         reclaimable.refresh(metadata, view, all).await;
         let drives = env::spawn_blocking(move || {
-            let describe = |(enclosure, engine): (u32, Arc<Engine>)| LocalDrive {
+            let describe = |(enclosure, engine): (EnclosureId, Arc<Engine>)| LocalDrive {
                 id: engine.id(),
-                enclosure,
+                enclosure: enclosure.get(),
+                hardware: devices.get(&engine.id()).map(|one| one.hardware.clone()),
+                health: devices.get(&engine.id()).and_then(|one| one.health),
                 file_system: file_system(&engine),
                 reclaimable: reclaimable.on(&engine),
                 retained: reclaimable.retained_on(&engine),
@@ -87,12 +98,40 @@ impl LocalDrives {
             Ok(drives) => LocalReport {
                 machine: machine(),
                 host: Some(host_name()),
+                config: self
+                    .config
+                    .get()
+                    .and_then(|it| Some(it.to_str()?.to_owned())),
                 enclosures,
                 drives,
                 ..LocalReport::default()
             },
             Err(_) => LocalReport::default(),
         }
+    }
+
+    /// The served drives, each with its enclosure.
+    pub(crate) fn engines(&self) -> Vec<(EnclosureId, Arc<Engine>)> {
+        let of_node = |node: Arc<StorageNode>| {
+            let engines = node.engines().into_iter();
+            engines.map(move |engine| (node.identity().enclosure, engine))
+        };
+        self.nodes().into_iter().flat_map(of_node).collect()
+    }
+
+    /// Probes the served drives, and returns the fault of each that has one, by id.
+    pub(super) async fn faults(&self, view: &RootView) -> BTreeMap<String, String> {
+        let probe = async |(_, engine): (_, Arc<Engine>)| {
+            let fault = tokio::time::timeout(PROBE_TIMEOUT, engine.fault(view.cluster)).await;
+            let fault = fault.unwrap_or_else(|_| Some("it does not respond".to_owned()));
+            Some((engine.id().to_string(), fault?))
+        };
+        let engines = self.engines().into_iter().filter(|_| view.revision > 0);
+        join_all(engines.map(probe))
+            .await
+            .into_iter()
+            .flatten()
+            .collect()
     }
 
     fn nodes(&self) -> Vec<Arc<StorageNode>> {
@@ -114,7 +153,7 @@ pub fn host_name() -> String {
 }
 
 /// The present path of a drive's folder. An engine reaches it through a link to an open descriptor.
-fn folder(engine: &Engine) -> Option<PathBuf> {
+pub(crate) fn folder(engine: &Engine) -> Option<PathBuf> {
     let backups = engine.backup_folder()?;
     let held = backups.parent()?;
     match held.starts_with("/proc") {
@@ -143,8 +182,7 @@ pub(super) fn block_device(id: u64) -> String {
 }
 
 fn file_system(engine: &Engine) -> Option<FileSystem> {
-    let (folder, space) = engine.file_system()?;
-    let id = std::fs::metadata(folder).ok()?.dev();
+    let ((_, space), id) = engine.file_system().zip(engine.device())?;
     Some(FileSystem {
         id,
         device: block_device(id),

@@ -10,14 +10,14 @@ mod tiers;
 
 use std::collections::BTreeMap;
 
+use enfilade_host::hardware::{Device, DeviceHealth};
 use enfilade_placement::DriveId;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 pub use self::buckets::{bucket_settings, extents, import, nas, replication, survey};
 pub use self::cluster::roles::{MetaDevice, RoleLevel, Upgrade};
-pub use self::cluster::{directory, doctor, inline, jobs, join, keyring, recovery};
-pub use self::hardware::classes;
+pub use self::cluster::{directory, doctor, events, inline, jobs, join, keyring, recovery};
 pub use self::hardware::local::{
     FileSystem, LocalDrive, LocalQuery, LocalReport, Space, UnreachablePort,
 };
@@ -25,6 +25,7 @@ pub use self::hardware::moves::{
     Blocked, BlockedCause, Drain, Durability, Move, MoveRequest, MoveResponse, Moves, Plan,
     PlanSide, Tuning,
 };
+pub use self::hardware::{classes, service};
 pub use self::tenants::{identity, qos, quotas, subject, traffic};
 pub use self::tiers::{remotes, tier_audit, tier_moves, tiering};
 
@@ -138,6 +139,9 @@ pub struct Enclosure {
     /// releases.
     #[serde(default)]
     pub host: Option<String>,
+    /// The configuration file on that host; `null` under `up`, and until the node has reported it.
+    #[serde(default)]
+    pub config: Option<String>,
 }
 
 /// A process that `up` started.
@@ -198,6 +202,7 @@ pub struct Drive {
     /// The drive's UUID.
     pub id: String,
     pub enclosure: u32,
+    /// The drive's number in its enclosure. It is not a physical bay; see `hardware`.
     pub slot: u32,
     /// `healthy`, `slow`, `full`, `failing`, `gone`, `foreign`, `returned`, `replaced`,
     /// `unreachable` (its enclosure is down) or `unreported` (its node does not report it).
@@ -232,6 +237,21 @@ pub struct Drive {
     /// This stays true when no shard is left.
     #[serde(default)]
     pub draining: bool,
+    /// The device, as last seen; `null` unless the drive's folder is its mount point.
+    #[serde(default)]
+    pub hardware: Option<Device>,
+    /// The last NVMe health log; `null` for other devices, and without the drive service.
+    #[serde(default)]
+    pub health: Option<DeviceHealth>,
+    /// The critical warning in words.
+    #[serde(default)]
+    pub warnings: Vec<String>,
+    /// Whether the device expects to fail.
+    #[serde(default)]
+    pub predicts_failure: bool,
+    /// The drive with its host, bay and serial number, as messages name it.
+    #[serde(default)]
+    pub description: String,
 }
 
 /// `POST /admin/v1/drives/UUID/replace`.

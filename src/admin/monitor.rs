@@ -1,5 +1,5 @@
 //! Background work of the admin API: follows the root state for readiness, refreshes the status
-//! that `/metrics` exports, and checks the versions after a restore.
+//! that `/metrics` exports, and starts the workers for restores, devices and events.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -12,10 +12,12 @@ use enfilade_gateway::settings::ViewSettings;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
+use crate::api::hardware::predicted;
 use crate::api::metadata::restore_check;
 use crate::api::routes::Admin;
 use crate::model::Status;
 use crate::model::quotas::Quota;
+use crate::{events, hardware};
 
 /// How long a readiness request waits for a confirmation when the last one is too old.
 const CONFIRM_TIMEOUT: Duration = Duration::from_millis(500);
@@ -49,18 +51,13 @@ impl Monitor {
     pub(super) fn start(admin: Weak<Admin>) -> Self {
         let env = Env::real();
         let workers = Supervisor::new(Arc::clone(&env.clock), CancellationToken::new());
-        let (shared, worker_env) = (admin.clone(), env.clone());
-        workers.spawn("admin_readiness", move || {
-            follow(shared.clone(), worker_env.clone())
-        });
-        let (shared, worker_env) = (admin.clone(), env.clone());
-        workers.spawn("restore_check", move || {
-            restore_check::run(shared.clone(), worker_env.clone())
-        });
-        let worker_env = env.clone();
-        workers.spawn("admin_status", move || {
-            export(admin.clone(), worker_env.clone())
-        });
+        let on = (&admin, &env);
+        workers.spawn("admin_readiness", worker(on, follow));
+        workers.spawn("restore_check", worker(on, restore_check::run));
+        workers.spawn("admin_status", worker(on, export));
+        workers.spawn("devices", worker(on, hardware::local::follow));
+        workers.spawn("predicted_drains", worker(on, predicted::run));
+        workers.spawn("events", worker(on, events::follow));
         Self {
             env,
             settings: ViewSettings::default(),
@@ -133,6 +130,14 @@ async fn follow(admin: Weak<Admin>, env: Env) {
         }
         env.clock.sleep(poll).await;
     }
+}
+
+fn worker<W>(
+    (admin, env): (&Weak<Admin>, &Env),
+    run: fn(Weak<Admin>, Env) -> W,
+) -> impl Fn() -> W + use<W> {
+    let (admin, env) = (admin.clone(), env.clone());
+    move || run(admin.clone(), env.clone())
 }
 
 async fn export(admin: Weak<Admin>, env: Env) {

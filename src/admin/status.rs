@@ -35,6 +35,7 @@ use enfilade_placement::{
 
 use self::classes::ClassReview;
 use self::verdict::{process_reason, reasons, warnings};
+use crate::hardware::Inventory;
 use crate::model;
 use crate::status::drives::{DriveReports, state_of};
 use crate::status::inspect::Inspection;
@@ -65,6 +66,8 @@ pub(crate) struct Facts {
     pub(crate) unreported: UnreportedDrives,
     /// The documents, which define the storage classes and the pools.
     pub(crate) documents: Arc<Documents>,
+    /// The hosts and devices, from the documents and the inspection.
+    pub(crate) inventory: Inventory,
 }
 
 impl Facts {
@@ -283,7 +286,8 @@ fn enclosures(
             maintenance_seconds: maintained(&facts.view, enclosure.id),
             meta: voters.contains(&enclosure.id),
             admin: enclosure.admin_address.clone(),
-            host: facts.inspection.hosts.get(&enclosure.id).cloned(),
+            host: facts.inventory.hosts.get(&enclosure.id).cloned(),
+            config: facts.inspection.configs.get(&enclosure.id).cloned(),
             process: processes
                 .iter()
                 .find(|p| p.id == enclosure.id.get())

@@ -1,8 +1,10 @@
 //! `enfilade cluster`: manages the tokens and mutual TLS of a cluster.
 
+pub(crate) mod events;
 pub(crate) mod job;
 pub(crate) mod settings;
 pub(crate) mod status;
+pub(crate) mod support;
 pub(crate) mod top;
 pub(crate) mod upgrade;
 

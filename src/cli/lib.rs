@@ -28,7 +28,7 @@ use enfilade_host::layout::DATA_DEFAULT;
 use futures::future::LocalBoxFuture;
 
 use crate::bucket::{class, object, search};
-use crate::cluster::{job, settings, status, top, upgrade};
+use crate::cluster::{events, job, settings, status, support, top, upgrade};
 use crate::hardware::{chain, enclosure, plan, rebalance, volume};
 use crate::metadata::partition;
 use crate::remote::replication;
@@ -74,6 +74,10 @@ pub enum Command {
     ///
     /// Without --check, it succeeds whenever the admin API responds within 20 seconds.
     Status(status::StatusArgs),
+    /// Lists what has happened to the cluster, its enclosures and its drives.
+    Events(events::EventsArgs),
+    /// Writes a report for troubleshooting, without secrets or object names.
+    SupportBundle(support::SupportArgs),
     /// Ranks users, buckets or prefixes by their recent bytes, requests or latency.
     Top(top::TopArgs),
     /// Lists, adds, drains, removes, starts and stops enclosures.
@@ -171,6 +175,8 @@ pub fn run(command: Command) -> Running {
     Box::pin(async move {
         match command {
             Command::Status(args) => status::run(&args).await,
+            Command::Events(args) => events::run(&args).await,
+            Command::SupportBundle(args) => support::run(&args).await,
             Command::Top(args) => top::run(&args).await,
             Command::Enclosure(command) => enclosure::run(&command).await,
             Command::Chain(command) => chain::run(&command).await,

@@ -265,8 +265,12 @@ pub(crate) fn drives(drives: &[Drive]) -> String {
         "DRIVE",
         "PLACE",
         "HOST",
+        "BAY",
+        "SERIAL",
+        "MODEL",
         "FOLDER",
         "STATE",
+        "HEALTH",
         "CAPACITY",
         "USED",
         "FREE",
@@ -281,12 +285,31 @@ pub(crate) fn drives(drives: &[Drive]) -> String {
     let mut rows = vec![header.map(str::to_owned).to_vec()];
     for drive in drives {
         let [used, free, usable, reclaimable] = space_cells(drive.space);
+        let device = drive.hardware.clone().unwrap_or_default();
+        let [bay, serial, model] = [device.bay, device.serial, device.model]
+            .map(|text| text.unwrap_or_else(|| "unknown".to_owned()));
         rows.push(vec![
             drive.id.clone(),
             format!("{}.{}", drive.enclosure, drive.slot),
             drive.host.clone().unwrap_or_else(|| "-".to_owned()),
+            bay,
+            serial,
+            model,
             drive.folder.clone().unwrap_or_else(|| "-".to_owned()),
             drive_state(drive),
+            drive.health.map_or("-".to_owned(), |health| {
+                format!(
+                    "wear {} %, spare {} %, {} C, {}",
+                    health.wear_percent,
+                    health.spare_percent,
+                    health.temperature_celsius,
+                    enfilade_host::plural::counted(
+                        health.media_errors,
+                        "media error",
+                        "media errors"
+                    )
+                )
+            }),
             ByteSize::bytes(drive.capacity).to_string(),
             used,
             free,
@@ -330,7 +353,11 @@ fn why(drive: &Drive) -> String {
     let twins = drive.twins.iter();
     let twins = twins.map(|twin| format!("ALARM: another drive has the same UUID: {twin}"));
     let reason = Some(drive.reason.clone()).filter(|reason| !reason.is_empty());
-    let all: Vec<String> = reason.into_iter().chain(twins).collect();
+    let all: Vec<String> = reason
+        .into_iter()
+        .chain(drive.warnings.clone())
+        .chain(twins)
+        .collect();
     all.join("; ")
 }
 

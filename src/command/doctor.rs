@@ -3,13 +3,11 @@
 mod this_host;
 
 use std::fmt::Write as _;
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use clap::Args;
-use enfilade_admin::client::AdminClient;
 use enfilade_admin::doctor::judge::Findings;
 use enfilade_admin::local::host_name;
 use enfilade_admin::model::doctor::{Diagnosis, Severity};
@@ -19,8 +17,8 @@ use enfilade_cli::{ADMIN_DEFAULT, AdminArgs};
 use enfilade_host::layout::{DATA_DEFAULT, Layout};
 use enfilade_host::settings::NodeConfig;
 
-use crate::deploy::CONFIG_DEFAULT;
 use crate::deploy::drives::pattern;
+use crate::deploy::{CONFIG_DEFAULT, node};
 
 /// Long enough for a few hundred enclosures that all time out.
 const DIAGNOSIS_TIMEOUT: Duration = Duration::from_secs(60);
@@ -103,34 +101,11 @@ pub(crate) async fn run(args: &DoctorArgs) -> Result<()> {
 
 async fn ask_cluster(args: &DoctorArgs, config: Option<&NodeConfig>) -> Result<Diagnosis> {
     let client = match config.filter(|_| !args.names_cluster()) {
-        Some(config) => client_of_node(&args.admin, config)?,
+        Some(config) => node::client_of(config, args.admin.ca_cert.as_deref())?,
         None => client(&args.admin)?,
     };
     let answer = tokio::time::timeout(DIAGNOSIS_TIMEOUT, client.get("doctor")).await;
     answer.with_context(|| format!("the request to {} timed out", client.url()))?
-}
-
-/// Creates a client for the admin port in a node's configuration.
-fn client_of_node(args: &AdminArgs, config: &NodeConfig) -> Result<AdminClient> {
-    let url = match config.tls.cert {
-        // A certificate is issued for the advertised name.
-        Some(_) => format!("https://{}", config.addresses()?[2]),
-        None => format!("http://{}", on_this_host(config.admin.listen)),
-    };
-    let signer = signer(&config.credentials_file.clone().unwrap_or_default())?;
-    let ca_cert = args.ca_cert.as_deref().or(config.tls.cert.as_deref());
-    AdminClient::for_command(&url, ca_cert, &Layout::new(&args.data), signer)
-}
-
-/// The address at which this host reaches one of its own listeners.
-fn on_this_host(mut listen: SocketAddr) -> SocketAddr {
-    if listen.ip().is_unspecified() {
-        listen.set_ip(match listen {
-            SocketAddr::V4(_) => Ipv4Addr::LOCALHOST.into(),
-            SocketAddr::V6(_) => Ipv6Addr::LOCALHOST.into(),
-        });
-    }
-    listen
 }
 
 /// Reports that no cluster responded. That is a failure unless nothing suggests that one exists.

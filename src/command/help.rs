@@ -12,7 +12,18 @@ pub(super) const GROUPS: [(&str, &[&str]); 8] = [
         "Run a cluster",
         &["up", "cluster", "join", "node", "settings", "upgrade"],
     ),
-    ("Watch it", &["status", "top", "doctor", "job", "volume"]),
+    (
+        "Watch it",
+        &[
+            "status",
+            "events",
+            "top",
+            "doctor",
+            "job",
+            "volume",
+            "support-bundle",
+        ],
+    ),
     (
         "Change its hardware",
         &["drive", "enclosure", "chain", "plan", "rebalance"],
@@ -85,7 +96,7 @@ mod tests {
         };
         for line in ["enfilade -h", "enfilade --help", "enfilade help"] {
             let text = help(line);
-            let first = "\nRun a cluster:\n  up           Runs an embedded cluster";
+            let first = "\nRun a cluster:\n  up              Runs an embedded cluster";
             assert!(text.contains(first) && text.contains("--version"), "{text}");
         }
         let text = help("enfilade drive --help");

@@ -46,10 +46,11 @@ pub(crate) async fn run(args: CreateArgs) -> Result<()> {
         token: cluster_token(&host, &env)?,
         credentials: root_credentials(&host, &env)?,
         tls: Mode::Required,
-        chain: args.chain,
+        chain: Ok(args.chain),
+        joining: None,
         metadata: Vec::new(),
     };
-    let config = host.install(&membership, address::detect)?;
+    let config = host.install(&membership, address::detect).await?;
     let replicas = config.metadata.iter().map(|replica| InitialReplica {
         id: replica.enclosure.get(),
         meta: replica.address.clone(),

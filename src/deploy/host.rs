@@ -3,14 +3,15 @@
 
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
+use std::net::{IpAddr, SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Context as _, Result, ensure};
 use clap::Args;
 use enfilade_admin::client::AdminClient;
-use enfilade_admin::model::BootstrapRequest;
+use enfilade_admin::join::token::JoinToken;
+use enfilade_admin::model::{self, BootstrapRequest};
 use enfilade_cli::commands::say;
 use enfilade_crypto::tls::peer::Mode;
 use enfilade_host::credentials::{PASSWORD_VARIABLE, RootCredentials, Token, USER_VARIABLE};
@@ -27,11 +28,12 @@ use enfilade_placement::{ChainId, ClusterId, EnclosureId};
 use rustix::fs::Access;
 use rustix::process::umask;
 
-use super::CONFIG_DEFAULT;
+use super::address::{self, Address};
 use super::drives::{self, DriveArgs, Selection};
 use super::marker::Marker;
 use super::owner::Owner;
 use super::service::Service;
+use super::{CONFIG_DEFAULT, adoption};
 use crate::role::identity::Identity;
 use crate::role::{self, backups};
 
@@ -48,9 +50,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 pub(super) struct HostArgs {
     #[command(flatten)]
     drives: DriveArgs,
-    /// IP address at which other enclosures reach this host [default: detected].
-    #[arg(long, value_name = "IP")]
-    address: Option<IpAddr>,
+    /// IP address or host name at which other enclosures reach this host [default: detected].
+    #[arg(long, value_name = "HOST")]
+    address: Option<Address>,
     /// Port for S3; 0 picks a free port.
     #[arg(long, value_name = "PORT", default_value_t = 9000)]
     s3_port: u16,
@@ -80,9 +82,27 @@ pub(super) struct Membership {
     pub(super) credentials: RootCredentials,
     /// The mode of mutual TLS in the cluster.
     pub(super) tls: Mode,
-    pub(super) chain: ChainId,
+    /// The chain of a new enclosure, or why there is none to choose.
+    pub(super) chain: Result<ChainId, String>,
     /// The metadata replicas of an existing cluster.
     pub(super) metadata: Vec<MetaAddress>,
+    /// `None` for the first host.
+    pub(super) joining: Option<Joining>,
+}
+
+/// What a host knows of the cluster that it joins.
+pub(super) struct Joining {
+    pub(super) token: JoinToken,
+    pub(super) enclosures: Vec<model::Enclosure>,
+    pub(super) drives: Vec<model::Drive>,
+    /// The value of `--replace`.
+    pub(super) replace: Option<u32>,
+}
+
+impl Membership {
+    fn drives(&self) -> &[model::Drive] {
+        self.joining.as_ref().map_or(&[], |joining| &joining.drives)
+    }
 }
 
 /// A host that is not set up yet, or whose set-up was interrupted.
@@ -218,7 +238,7 @@ impl Host {
     ///
     /// # Errors
     /// When a check fails, in which case nothing has changed, or a file cannot be written.
-    pub(super) fn install(
+    pub(super) async fn install(
         &self,
         membership: &Membership,
         detect: impl FnOnce() -> Result<IpAddr>,
@@ -232,25 +252,7 @@ impl Host {
         ensure!(stored.as_ref().is_none_or(is_own), self.foreign_token());
         self.check_credentials(&membership.credentials)?;
         if !self.is_configured() {
-            let selection = drives::check(&self.args.drives, self.cluster())?;
-            selection.ensure_outside("--state", &self.args.state)?;
-            selection.ensure_outside("--config", &self.args.config)?;
-            let state = drives::resolve("--state", &self.args.state)?;
-            for folder in selection.folders().chain([state.as_path()]) {
-                self.service.ensure_usable(folder)?;
-                if let Some(owner) = &self.owner {
-                    owner.ensure_reachable(folder)?;
-                }
-            }
-            let address = self.args.address.map_or_else(detect, Ok)?;
-            let config = self.configure(membership, address)?;
-            // A path that TOML cannot hold must fail before the first change.
-            config.text()?;
-            // Under a stricter mask, the node's user could not read the configuration.
-            let mask = umask(rustix::fs::Mode::WGRP | rustix::fs::Mode::WOTH);
-            let written = self.write(membership, selection, config);
-            umask(mask);
-            written?;
+            self.set_up(membership, detect).await?;
         } else if stored.as_ref() != Some(&membership.token) {
             // The cluster has rotated its token since the interruption.
             membership.token.write(&self.token_file())?;
@@ -258,6 +260,49 @@ impl Host {
         let config = NodeConfig::load_file(&self.args.config)?;
         self.hand_over(&config)?;
         Ok(config)
+    }
+
+    async fn set_up(
+        &self,
+        membership: &Membership,
+        detect: impl FnOnce() -> Result<IpAddr>,
+    ) -> Result<()> {
+        let (joining, known) = (membership.joining.as_ref(), membership.drives());
+        let cluster = joining.map(|_| membership.token.cluster).or(self.cluster());
+        let selection = drives::check(&self.args.drives, cluster, known)?;
+        selection.ensure_outside("--state", &self.args.state)?;
+        selection.ensure_outside("--config", &self.args.config)?;
+        let state = drives::resolve("--state", &self.args.state)?;
+        for folder in selection.folders().chain([state.as_path()]) {
+            self.service.ensure_usable(folder)?;
+            if let Some(owner) = &self.owner {
+                owner.ensure_reachable(folder)?;
+            }
+        }
+        let replaced = match joining {
+            Some(it) => {
+                adoption::choose(it.replace, &selection.members(known), &it.enclosures).await?
+            }
+            None => None,
+        };
+        selection.ensure_independent(&self.args.drives.how, replaced.map(|it| it.id), known)?;
+        let address = self
+            .args
+            .address
+            .clone()
+            .map_or_else(|| detect().map(Address::Ip), Ok)?;
+        let config = self.configure(membership, &address, replaced)?;
+        // A path that TOML cannot hold must fail before the first change.
+        config.text()?;
+        if let (Some(joining), Some(meta), Some(node)) = (joining, &config.meta, &config.node) {
+            let listen = [config.admin.listen, meta.listen, node.listen];
+            address::check_way_back(&joining.token, &listen, &config.addresses()?).await?;
+        }
+        // Under a stricter mask, the node's user could not read the configuration.
+        let mask = umask(rustix::fs::Mode::WGRP | rustix::fs::Mode::WOTH);
+        let written = self.write(membership, selection, config, replaced);
+        umask(mask);
+        written
     }
 
     /// Gives the node's files to its user. A repeated command does so too, because the user may
@@ -297,21 +342,34 @@ impl Host {
     }
 
     /// The configuration without its drives.
-    fn configure(&self, membership: &Membership, address: IpAddr) -> Result<NodeConfig> {
+    fn configure(
+        &self,
+        membership: &Membership,
+        address: &Address,
+        replaced: Option<&model::Enclosure>,
+    ) -> Result<NodeConfig> {
+        let chain = match replaced {
+            Some(enclosure) => ChainId::new(enclosure.chain),
+            None => membership.chain.clone().map_err(anyhow::Error::msg)?,
+        };
+        let (_, ip) = address.listen()?;
         let is_remote = |replica: &MetaAddress| {
             let parsed = replica.address.parse::<SocketAddr>();
             parsed.is_ok_and(|replica| !replica.ip().is_loopback())
         };
         ensure!(
-            !address.is_loopback() || !membership.metadata.iter().any(is_remote),
-            "other enclosures cannot reach the loopback address {address}; pass another --address"
+            !ip.is_loopback() || !membership.metadata.iter().any(is_remote),
+            "other enclosures cannot reach the loopback address {ip}; pass another --address"
         );
         let [s3, admin, meta, data] = self.listen_addresses(address)?;
-        let own = meta.to_string();
+        let own = address.of(meta);
+        let advertise =
+            |listen: SocketAddr| Some(address.of(listen)).filter(|it| *it != listen.to_string());
         let enclosure = self.founder.then_some(EnclosureId::new(1));
         let mut metadata = membership.metadata.clone();
         // A reinstalled host finds its former self among the replicas.
-        metadata.retain(|replica| replica.address != own);
+        let former = replaced.map(|enclosure| EnclosureId::new(enclosure.id));
+        metadata.retain(|replica| replica.address != own && Some(replica.enclosure) != former);
         metadata.extend(enclosure.map(|enclosure| MetaAddress {
             enclosure,
             address: own,
@@ -320,13 +378,12 @@ impl Host {
             !metadata.is_empty(),
             "the cluster's only metadata replica is registered at {meta}; pass another --address"
         );
-        let advertise = SocketAddr::new(address, admin.port()).to_string();
         let mut admin = AdminConfig::with_access(admin, AdminAccess::default());
-        admin.advertise = Some(advertise);
+        admin.advertise = Some(address.of(admin.listen));
         Ok(NodeConfig {
             folder: self.args.state.clone(),
             roles: BTreeSet::from([Role::Meta, Role::Node, Role::Gateway]),
-            chain: membership.chain,
+            chain,
             enclosure,
             metadata,
             token_file: Some(self.token_file()),
@@ -338,14 +395,14 @@ impl Host {
             extractor: None,
             meta: Some(MetaConfig {
                 listen: meta,
-                advertise: None,
+                advertise: advertise(meta),
                 folder: self.args.state.join("meta"),
                 capacity: None,
                 reserve: None,
             }),
             node: Some(DrivesConfig {
                 listen: data,
-                advertise: None,
+                advertise: advertise(data),
                 drives: Vec::new(),
                 shelf: None,
                 shelf_capacity: None,
@@ -362,15 +419,8 @@ impl Host {
 
     /// The addresses for S3, the admin API, metadata and data, which are free at this moment. The
     /// first two serve every network, unless `address` is a loopback address.
-    fn listen_addresses(&self, address: IpAddr) -> Result<[SocketAddr; 4]> {
-        let all = match address {
-            _ if address.is_unspecified() || address.is_multicast() => {
-                bail!("--address {address} does not identify this host; pass one of its addresses")
-            }
-            _ if address.is_loopback() => address,
-            IpAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
-            IpAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
-        };
+    fn listen_addresses(&self, address: &Address) -> Result<[SocketAddr; 4]> {
+        let (all, address) = address.listen()?;
         // The listeners stay open until all are bound, which detects a port that is given twice.
         let mut listeners = Vec::new();
         let mut bind = |flag: &str, ip: IpAddr, port: u16| -> Result<SocketAddr> {
@@ -392,7 +442,13 @@ impl Host {
     }
 
     /// Writes the marker first and the configuration last. Every step can be repeated.
-    fn write(&self, member: &Membership, drives: Selection, mut config: NodeConfig) -> Result<()> {
+    fn write(
+        &self,
+        member: &Membership,
+        drives: Selection,
+        mut config: NodeConfig,
+        replaced: Option<&model::Enclosure>,
+    ) -> Result<()> {
         let (state, cluster) = (&self.args.state, member.token.cluster);
         // The node's user must be able to pass through these folders.
         for folder in [self.config_folder(), state.parent().unwrap_or(state)] {
@@ -419,7 +475,17 @@ impl Host {
         if member.tls == Mode::Required {
             transport::start_with_tls(state, &member.token)?;
         }
-        let entries = self.format_drives(drives, &mut marker)?;
+        let entries = self.format_drives(drives, &mut marker, member.drives())?;
+        if let Some(replaced) = replaced {
+            // The node then claims the number as its own, even at another address.
+            let identity = Identity {
+                cluster,
+                enclosure: Some(EnclosureId::new(replaced.id)),
+                meta: false,
+                incarnation: role::incarnation::first(),
+            };
+            identity.write(state)?;
+        }
         files::make_folder(&self.log_folder())?;
         if let Some(node) = &mut config.node {
             node.drives = entries;
@@ -431,11 +497,24 @@ impl Host {
         )
     }
 
-    fn format_drives(&self, drives: Selection, marker: &mut Marker) -> Result<Vec<DriveConfig>> {
-        let drives = drives.prepare()?;
+    fn format_drives(
+        &self,
+        drives: Selection,
+        marker: &mut Marker,
+        known: &[model::Drive],
+    ) -> Result<Vec<DriveConfig>> {
+        let mut drives = drives.prepare()?;
+        let slot = |drive: &drives::Drive| {
+            let id = drive.existing?.1.to_string();
+            known.iter().find(|one| one.id == id).map(|one| one.slot)
+        };
+        // Adopted drives keep their order.
+        drives.sort_by_key(|drive| slot(drive).unwrap_or(u32::MAX));
         for drive in &drives {
             ensure!(
-                drive.existing.is_none() || marker.drives.contains(&drive.folder),
+                drive.existing.is_none()
+                    || slot(drive).is_some()
+                    || marker.drives.contains(&drive.folder),
                 "{} is a drive of another enclosure; remove it from --drives",
                 drive.folder.display()
             );
@@ -480,7 +559,7 @@ impl Host {
             wait_until(&client, "started").await;
             let identity = Identity::of(&config.folder)?.unwrap_or_default();
             let id = identity.enclosure.context("the node has no enclosure")?;
-            let summary = self.summary(config, &admin, identity.cluster, id)?;
+            let summary = self.summary(config, &admin, identity.cluster, id);
             say(&(summary + &advice(&client, id).await?))
         };
         self.service.run(&self.args.config, finish).await
@@ -492,10 +571,13 @@ impl Host {
         admin: &str,
         cluster: ClusterId,
         enclosure: EnclosureId,
-    ) -> Result<String> {
+    ) -> String {
         let drives = config.node.as_ref().map_or(0, |node| node.drives.len());
-        let mut s3: SocketAddr = admin.parse()?;
-        s3.set_port(config.gateway.as_ref().map_or(0, |s3| s3.listen.port()));
+        let (host, _) = admin.rsplit_once(':').unwrap_or_default();
+        let s3 = format!(
+            "{host}:{}",
+            config.gateway.as_ref().map_or(0, |s3| s3.listen.port())
+        );
         let runs = match self.service {
             Service::Systemd => "as the systemd service enfilade".to_owned(),
             Service::Foreground => format!(
@@ -503,7 +585,7 @@ impl Host {
                 self.service.start_command(&self.args.config)
             ),
         };
-        Ok(format!(
+        format!(
             "enclosure {enclosure} is running in chain {} of cluster {}\n  \
              drives       {drives}\n  \
              S3           http://{s3}\n  \
@@ -513,7 +595,7 @@ impl Host {
             config.chain,
             cluster,
             self.credentials_file().display()
-        ))
+        )
     }
 }
 

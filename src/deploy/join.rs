@@ -11,7 +11,7 @@ use enfilade_admin::model::join::ChainMembers;
 use enfilade_host::credentials::RootCredentials;
 use enfilade_placement::{ChainId, EnclosureId, Topology};
 
-use super::host::{Host, HostArgs, Membership};
+use super::host::{Host, HostArgs, Joining, Membership};
 
 /// The longest line that is read as a token from standard input.
 const TOKEN_BYTES_MAX: u64 = 4096;
@@ -29,6 +29,10 @@ pub(crate) struct JoinArgs {
     /// Enclosure that this one is cabled to, which must be the last of its chain.
     #[arg(long, value_name = "ENCLOSURE")]
     after: Option<EnclosureId>,
+    /// Takes over the number and position of a stopped enclosure [default: of the one whose drives
+    /// this host has].
+    #[arg(long, value_name = "ENCLOSURE", conflicts_with_all = ["chain", "after"])]
+    replace: Option<u32>,
 }
 
 /// Fetches the cluster's secrets, sets up the host and starts its node.
@@ -37,22 +41,25 @@ pub(crate) struct JoinArgs {
 /// When a check fails, in which case nothing has changed, or a later step does.
 pub(crate) async fn run(args: JoinArgs) -> Result<()> {
     let token = read_token(&args.token)?;
-    let flags = format!("{:?} {:?}", args.chain, args.after);
+    let flags = format!("{:?} {:?} {:?}", args.chain, args.after, args.replace);
     let host = Host::inspect(args.host, false, &flags)?;
-    let (admission, local) = enrolment::redeem(&token).await?;
-    // The configuration of an interrupted command names the chain already.
-    let chain = match host.is_configured() && args.after.is_none() {
-        true => ChainId::default(),
-        false => choose_chain(&admission.chains, args.chain, args.after)?,
-    };
+    let (admission, local) = enrolment::redeem(&token, &[]).await?;
+    // An interrupted command has chosen the chain already, and a replacement keeps its own.
+    let chain = choose_chain(&admission.chains, args.chain, args.after);
     let membership = Membership {
         token: admission.token.parse()?,
         credentials: RootCredentials::new(admission.root_user, admission.root_password)?,
         tls: admission.tls,
-        chain,
+        chain: chain.map_err(|error| format!("{error:#}")),
         metadata: admission.metadata,
+        joining: Some(Joining {
+            token,
+            enclosures: admission.enclosures,
+            drives: admission.drives,
+            replace: args.replace,
+        }),
     };
-    let config = host.install(&membership, || Ok(local))?;
+    let config = host.install(&membership, || Ok(local)).await?;
     let advice = async |client: &AdminClient, id| Ok(check_place(client, id, args.after).await);
     host.start(&config, None, advice).await
 }
@@ -72,7 +79,7 @@ async fn check_place(client: &AdminClient, id: EnclosureId, after: Option<Enclos
     }
     format!(
         "warning: another enclosure joined behind enclosure {after} first, so enclosure {id} is \
-         further along the chain; cable them in the order of `enfilade enclosure list`\n"
+         further along the chain; correct that with `enfilade chain order`\n"
     )
 }
 
@@ -112,7 +119,7 @@ fn choose_chain(
     ensure!(
         *last == after,
         "--after: enclosure {after} is not the last of chain {found}, and a chain grows only at \
-         its end. Cable this enclosure to enclosure {last}, and pass --after {last}"
+         its end. Pass --after {last}, and then correct the positions with `enfilade chain order`"
     );
     Ok(found)
 }

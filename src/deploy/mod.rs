@@ -1,16 +1,21 @@
 //! Sets up a host as an enclosure with one command: `enfilade cluster create` on the first host,
 //! and `enfilade join` on every other.
 //!
-//! Both commands check everything, then write the files of the node, and then start it.
+//! Both commands check everything, then write the files of the node, and then start it. Later,
+//! `drive add` and `drive replace` change its drives, and `drive watch` keeps them mounted.
 
 mod address;
+mod adoption;
 pub(crate) mod create;
 pub(crate) mod drives;
 mod host;
 pub(crate) mod join;
 pub(crate) mod marker;
+pub(crate) mod node;
 pub(crate) mod owner;
 mod service;
+pub(crate) mod service_drive;
+pub(crate) mod watch;
 
 /// The configuration file that the commands write by default, and that the systemd unit reads.
 pub(crate) const CONFIG_DEFAULT: &str = "/etc/enfilade/node.toml";

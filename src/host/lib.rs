@@ -12,6 +12,7 @@ pub mod activity;
 pub mod audit;
 pub mod credentials;
 pub mod files;
+pub mod hardware;
 pub mod layout;
 pub mod limits;
 pub mod lock;

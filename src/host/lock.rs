@@ -4,12 +4,16 @@ use std::fs::{File, OpenOptions, TryLockError};
 use std::io::{Read as _, Seek as _, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
+use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use enfilade_core::file_lock::FileLock;
 use enfilade_storage_node::drive::file::FileDrive;
 
 use crate::layout::Layout;
+use crate::os;
+
+const REAPER_POLLS: u32 = 100;
 
 /// An exclusive lock on a folder, released on drop or when the process exits for any reason.
 #[derive(Debug)]
@@ -34,7 +38,23 @@ impl FolderLock {
         let lock = FileLock::new(file);
         let mut file: &File = &lock;
         let folder = path.parent().unwrap_or(path).display();
-        match file.try_lock() {
+        let mut locked = file.try_lock();
+        // The reaper of a process that was killed while a drive hung needs a moment.
+        let is_dead = || holder(path).is_some_and(|pid| pid.parse().is_ok_and(os::is_zombie));
+        for _ in 0..REAPER_POLLS {
+            if locked.is_ok() {
+                break;
+            }
+            let waits = is_dead();
+            if waits {
+                std::thread::park_timeout(Duration::from_millis(100));
+            }
+            locked = file.try_lock();
+            if !waits {
+                break;
+            }
+        }
+        match locked {
             Ok(()) => {}
             Err(TryLockError::WouldBlock) => {
                 let mut holder = String::new();

@@ -152,6 +152,11 @@ pub fn process_start(pid: u32) -> Option<u64> {
     fields.nth(18)?.parse().ok()
 }
 
+/// Whether a process has ended, but is still listed.
+pub fn is_zombie(pid: u32) -> bool {
+    Path::new(&format!("/proc/{pid}")).exists() && process_start(pid).is_none()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

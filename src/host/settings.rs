@@ -286,7 +286,13 @@ impl NodeConfig {
                 set(&mut table, &keys, literal(&value)).with_context(|| name.clone())?;
             }
         }
-        let config: Self = table.try_into()?;
+        let mut config: Self = table.try_into()?;
+        if let Some(node) = &mut config.node {
+            // A script may append the entry that `drive add` has already written.
+            let mut seen = BTreeSet::new();
+            node.drives
+                .retain(|drive| seen.insert((drive.uuid, drive.folder.clone())));
+        }
         config.check()?;
         Ok(config)
     }

@@ -1,7 +1,10 @@
 //! The `node` role: serves drives to gateways and other nodes.
 
+use std::convert::Infallible;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use enfilade_core::api::MetadataClient;
@@ -9,7 +12,7 @@ use enfilade_core::api::restore::FIRST_LIFE;
 use enfilade_core::api::root::RootView;
 use enfilade_core::env::Env;
 use enfilade_host::limits::Limits;
-use enfilade_host::settings::{DriveConfig, DrivesConfig};
+use enfilade_host::settings::{DriveConfig, DrivesConfig, NodeConfig};
 use enfilade_host::transport::Transport;
 use enfilade_net::Listener;
 use enfilade_placement::units::ByteSize;
@@ -26,12 +29,16 @@ use enfilade_storage_node::settings::Settings;
 use prometheus::Registry;
 use tokio::sync::watch;
 
+/// The interval between looks at the configuration file.
+const CONFIG_POLL: Duration = Duration::from_secs(1);
+
 /// A running storage node: its service, its agent and, for remote clients, its HTTP server.
 pub(crate) struct Node {
     service: Arc<StorageNode>,
     agent: Agent,
     server: Option<HttpServer>,
     drives: usize,
+    config: Option<PathBuf>,
 }
 
 /// Creates the resources that all drives of a process share, and registers their metrics.
@@ -65,10 +72,12 @@ pub(crate) struct DriveSources {
     pub(crate) specs: Vec<DriveSpec>,
     /// The folder in which further drives are discovered.
     pub(crate) shelf: Option<Shelf>,
+    /// The configuration file, to which drives may be added while the node runs.
+    pub(crate) config: Option<PathBuf>,
 }
 
 /// The drive sources of a node configuration.
-pub(crate) fn sources(config: &DrivesConfig) -> DriveSources {
+pub(crate) fn sources(config: &DrivesConfig, file: Option<PathBuf>) -> DriveSources {
     let spec = |(slot, drive): (u32, &DriveConfig)| {
         let capacity = drive.capacity.map(|capacity| capacity.0);
         DriveSpec::folder(drive.uuid, slot, drive.folder.clone(), capacity)
@@ -80,6 +89,7 @@ pub(crate) fn sources(config: &DrivesConfig) -> DriveSources {
     DriveSources {
         specs: (0..).zip(&config.drives).map(spec).collect(),
         shelf: config.shelf.as_ref().map(shelf),
+        config: file,
     }
 }
 
@@ -142,7 +152,11 @@ impl Node {
                 )
             }
         };
-        let DriveSources { specs, shelf } = sources;
+        let DriveSources {
+            specs,
+            shelf,
+            config,
+        } = sources;
         let count = specs.len();
         let (node, metadata) = (Arc::clone(&service), Arc::clone(metadata));
         let mut agent = Agent::start_with_shelf(node, metadata, nodes, specs, shelf);
@@ -160,7 +174,36 @@ impl Node {
             agent,
             server,
             drives: count,
+            config,
         })
+    }
+
+    /// Serves the drives that are added to the configuration file. Other changes need a restart.
+    pub(crate) async fn follow_config(node: Option<&Self>) -> Infallible {
+        let Some((node, file)) = node.and_then(|node| Some((node, node.config.as_ref()?))) else {
+            return std::future::pending().await;
+        };
+        let mut seen = None;
+        loop {
+            tokio::time::sleep(CONFIG_POLL).await;
+            let version = file
+                .metadata()
+                .ok()
+                .map(|it| (it.ino(), it.modified().ok()));
+            if std::mem::replace(&mut seen, version) == version {
+                continue;
+            }
+            match NodeConfig::load(file) {
+                Ok(config) => {
+                    let specs = config.node.iter().flat_map(|it| sources(it, None).specs);
+                    specs.for_each(|spec| node.agent.add_drive(spec));
+                }
+                Err(error) => {
+                    let error = format!("{error:#}");
+                    tracing::warn!(error, "cannot reread the configuration; keeping the drives");
+                }
+            }
+        }
     }
 
     pub(crate) fn service(&self) -> &Arc<StorageNode> {

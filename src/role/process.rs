@@ -13,6 +13,7 @@ use anyhow::{Result, bail};
 use enfilade_cluster::server::{Replica, StartError};
 use enfilade_cluster::settings::Settings;
 use enfilade_core::api::MetadataClient;
+use enfilade_core::api::level::Level;
 use enfilade_core::api::root::{Addresses, RootView};
 use enfilade_core::client::remote;
 use enfilade_core::env::Env;
@@ -98,7 +99,8 @@ pub(crate) async fn run(args: NodeArgs) -> Result<()> {
             false => error,
         }
     };
-    let sources = config.node.as_ref().map(drives::sources);
+    let file = Some(std::path::absolute(&args.config)?).filter(|_| !args.supervised);
+    let sources = config.node.as_ref().map(|node| drives::sources(node, file));
     let served = serve(config, sources, args.supervised, signals).await;
     served.map_err(explain)
 }
@@ -150,9 +152,11 @@ pub(crate) async fn serve(
             life = process.outlived() => joined = Err(StaleIncarnation(life).into()),
             error = process.admin.transport.rejected(&process.peers) => joined = Err(error),
             error = process.follow_topology() => joined = Err(error),
+            never = Node::follow_config(process.node.as_ref()) => match never {},
         }
     }
     stop.begin();
+    process.admin.events.close().await;
     if joined.is_ok() {
         process.admin.directory.leave().await;
     }
@@ -294,7 +298,12 @@ impl Process {
     async fn join(&mut self, drives: Option<DriveSources>) -> Result<()> {
         self.await_cluster().await?;
         if self.config.node.is_some() || self.config.meta.is_some() {
-            let (number, chain) = (self.claim_number().await?, self.config.chain);
+            let number = self.claim_number().await?;
+            // `chain order` may have moved the enclosure since it first joined.
+            let view = self.await_cluster().await?;
+            let known = number.and_then(|id| view.topology.enclosures.get(&id));
+            let known = known.filter(|_| Level::new(view.level) >= Level::THIRD);
+            let chain = known.map_or(self.config.chain, |known| known.chain);
             let metadata = self.metadata.as_ref();
             let id = join(metadata, &self.env, number, chain, self.addresses()?).await?;
             self.identity.enclosure = Some(id);
@@ -323,7 +332,12 @@ impl Process {
             true => ProcessRole::Enclosure,
             false => ProcessRole::Gateway,
         };
-        self.admin.directory.enter(self.addresses()?.admin, role);
+        let address = self.addresses()?.admin;
+        self.admin
+            .events
+            .open(&self.config.folder, self.identity.enclosure, &address)
+            .await;
+        self.admin.directory.enter(address, role);
         // Logged first: `up` prints its banner as soon as every process reports readiness.
         tracing::info!(
             enclosure = self.identity.enclosure.map(EnclosureId::get),
@@ -364,7 +378,6 @@ impl Process {
                 number: self.identity.enclosure,
                 joined_before: Identity::of(&self.config.folder)?.is_some(),
                 holds_root,
-                chain: self.config.chain,
                 addresses: self.addresses()?,
             };
             match claim.decide(&view) {
@@ -413,6 +426,9 @@ impl Process {
         let (Some(sources), Some(socket)) = (drives, self.shard_socket.take()) else {
             return Ok(());
         };
+        if let Some(file) = &sources.config {
+            self.admin.local.config.get_or_init(|| file.clone());
+        }
         let host = drives::host(&self.env, &self.admin.registry, &self.limits)?;
         let identity = drives::identity(self.identity.cluster, self.identity.incarnation, id);
         let remote = Some((socket, &self.admin.transport));

@@ -110,6 +110,7 @@ pub(crate) async fn run(args: UpArgs) -> Result<()> {
     let why = signals.stop().await;
     tracing::info!(?why, "shutting down");
     signals.arm_forced_exit();
+    startup.admin.events.close().await;
     cluster.stop(&startup).await;
     Ok(())
 }
@@ -131,6 +132,17 @@ impl Startup {
     fn follow_transport(&self) {
         let follower = self.admin.follow_transport(None);
         self.workers.lock().push(follower);
+    }
+
+    /// Makes this process known under its admin address, and ready.
+    async fn announce(&self, address: String) {
+        self.admin
+            .events
+            .open(&self.args.data, None, &address)
+            .await;
+        self.admin.directory.enter(address, ProcessRole::Up);
+        // Cannot fail: this is the only `set`.
+        let _ = self.admin.ready.set(());
     }
 
     /// Waits for an active master key, and then follows the keyring.
@@ -221,9 +233,7 @@ async fn start(startup: &Startup, prepared: PreparedFolder) -> Result<RunningClu
     });
     let s3 = S3Server::start(gateway, s3, &startup.admin);
     let listed = backend.listed_address(admin_address).to_string();
-    startup.admin.directory.enter(listed, ProcessRole::Up);
-    // Cannot fail: this is the only `set`.
-    let _ = startup.admin.ready.set(());
+    startup.announce(listed).await;
     let banner = Banner {
         credentials: &credentials,
         source: credential_source,

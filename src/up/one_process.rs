@@ -153,6 +153,7 @@ impl OneProcess {
             .collect();
         let nodes = Arc::new(self.local.clone());
         let sources = DriveSources {
+            config: None,
             specs,
             shelf: Some(setup.shelf(member)),
         };

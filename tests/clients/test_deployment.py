@@ -226,7 +226,7 @@ def test_commands_that_root_runs_leave_files_that_the_service_can_use(network):
     assert foreign_files(host) == ""
 
     host.run("enfilade drive rebuild-index /mnt/nvme0")
-    host.run("mkdir /mnt/nvme3 && enfilade drive add --config /etc/enfilade/node.toml /mnt/nvme3")
+    host.run("mkdir /mnt/nvme3 && enfilade drive add --allow-folders /mnt/nvme3")
     host.run("mkdir /home/other && cp -r /mnt/nvme3 /home/other/drive")
     host.run("enfilade drive rebuild-index /home/other/drive")
     host.run("rm -r /var/lib/enfilade/meta && ln -s /home/other /var/lib/enfilade/meta")

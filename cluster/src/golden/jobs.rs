@@ -1,6 +1,6 @@
 //! The commands with which jobs survive crashes and late writes, which level 3 added.
 
-use enfilade_placement::BucketId;
+use enfilade_placement::{BucketId, ChainId, EnclosureId};
 
 use super::Lines;
 use crate::api::command::PartitionCommand;
@@ -28,5 +28,9 @@ fn the_commands_of_jobs_keep_their_encoding() {
     let acknowledge = PartitionCommand::Task { job, op };
     lines.add("acknowledge", &acknowledge);
     assert_eq!(acknowledge.since(), Level::THIRD);
+    let (id, enclosures) = (ChainId::new(2), [300, 1].map(EnclosureId::new).to_vec());
+    let order = RootCommand::OrderChain { id, enclosures };
+    lines.add("order-chain", &order);
+    assert_eq!(order.since(), Level::THIRD);
     lines.compare("level3-jobs.txt");
 }

@@ -385,6 +385,7 @@ const fn command_name(command: &RootCommand) -> &'static str {
         RootCommand::AdoptVolumes(_)
         | RootCommand::EndRetention
         | RootCommand::RenewBucket { .. }
+        | RootCommand::OrderChain { .. }
         | RootCommand::SkipBucketIds(_) => "level-3",
     }
 }

@@ -13,7 +13,7 @@ pub(crate) mod cluster;
 mod console;
 mod error;
 mod extract;
-mod hardware;
+pub(crate) mod hardware;
 mod health;
 mod identity;
 pub(crate) mod metadata;

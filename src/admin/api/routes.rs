@@ -27,6 +27,7 @@ use super::{auth, health};
 use crate::console::proxy::Proxy;
 use crate::console::sessions::Sessions;
 use crate::directory::Directory;
+use crate::events::EventLog;
 use crate::keyring::Custodian;
 use crate::local::LocalDrives;
 use crate::monitor::Monitor;
@@ -73,6 +74,8 @@ pub struct Admin {
     pub ready: OnceLock<()>,
     /// The drives that this process serves.
     pub local: Arc<LocalDrives>,
+    /// The history that this process records.
+    pub events: EventLog,
     /// The processes of the cluster.
     pub directory: Directory,
     /// The requests of this process's gateway.
@@ -112,6 +115,7 @@ impl Admin {
         let identities = Identities::new(user, password, keyring.clone());
         Arc::new_cyclic(|admin| Self {
             local: Arc::default(),
+            events: EventLog::default(),
             directory: Directory::new(admin.clone()),
             activity: Arc::new(Activity::new(Env::real().clock)),
             traffic: TrafficRecorder::start(admin.clone()),

@@ -20,6 +20,7 @@ const SECTIONS: [Section; 7] = [
         &[
             cluster::status::routes,
             cluster::directory::routes,
+            cluster::events::routes,
             cluster::jobs::routes,
             cluster::join::routes,
             cluster::keyring::routes,
@@ -38,6 +39,7 @@ const SECTIONS: [Section; 7] = [
             hardware::labels::routes,
             hardware::moves::routes,
             hardware::plans::routes,
+            hardware::stops::routes,
             hardware::volumes::routes,
         ],
     ),

@@ -4,12 +4,12 @@ mod hosts;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use enfilade_placement::{Drive, DriveState};
+use enfilade_host::plural::counted;
 
 pub use self::hosts::{devices, host};
-use crate::model::LocalReport;
 use crate::model::doctor::Severity::{Failure, Warning};
 use crate::model::doctor::{Diagnosis, Examination, Finding, Severity};
+use crate::model::{Drive, LocalReport, Status};
 use crate::status::duration;
 
 /// A clock that is this far from the median is not synchronized.
@@ -96,10 +96,11 @@ impl Findings {
     }
 }
 
-/// Judges a cluster by the reports of its processes and the recorded states of its drives.
-pub(crate) fn cluster<'a>(
+/// Judges a cluster by the reports of its processes, its drives and its status.
+pub(crate) fn cluster(
     observations: &[Observation],
-    drives: impl IntoIterator<Item = &'a Drive>,
+    drives: &[Drive],
+    status: &Status,
 ) -> Diagnosis {
     let (mut findings, mut examined) = (Findings::default(), Vec::new());
     let mut machines: BTreeMap<String, Vec<_>> = BTreeMap::new();
@@ -125,7 +126,8 @@ pub(crate) fn cluster<'a>(
             findings.add((Warning, "devices"), name, problem, advice);
         }
     }
-    lost_drives(&mut findings, drives);
+    faulty_drives(&mut findings, drives, observations);
+    data(&mut findings, status);
     ports(&mut findings, observations);
     clocks(&mut findings, observations);
     Diagnosis {
@@ -165,15 +167,56 @@ fn node<'a>(
     Some((report, examination))
 }
 
-/// Reports the drives that no node serves, and that no report therefore includes.
-fn lost_drives<'a>(findings: &mut Findings, drives: impl IntoIterator<Item = &'a Drive>) {
-    let is_lost = |drive: &&Drive| matches!(drive.state, DriveState::Gone | DriveState::Foreign);
-    for drive in drives.into_iter().filter(is_lost) {
-        let subject = format!("drive {} of enclosure {}", drive.id, drive.enclosure);
-        let problem = "the node does not find the drive in its folder";
+/// Judges the drives by their states, their health and the probes that their nodes have just made.
+fn faulty_drives(findings: &mut Findings, drives: &[Drive], observations: &[Observation]) {
+    let reports = observations
+        .iter()
+        .filter_map(|one| one.report.as_ref().ok());
+    let examinations = reports.filter_map(|report| report.examination.as_ref());
+    let probed: BTreeMap<_, _> = examinations.flat_map(|one| &one.drive_faults).collect();
+    for drive in drives {
+        let problem = match (drive.state.as_str(), probed.get(&drive.id)) {
+            ("replaced", _) => continue,
+            ("gone" | "foreign", _) => "the node does not find the drive in its folder".to_owned(),
+            ("unreported", _) => "the node does not report the drive".to_owned(),
+            (_, Some(fault)) => format!("the drive fails a probe: {fault}"),
+            ("failing" | "slow", _) => format!("the drive is {}: {}", drive.state, drive.reason),
+            _ if drive.predicts_failure => {
+                format!(
+                    "the drive predicts its failure: {}",
+                    drive.warnings.join(", ")
+                )
+            }
+            _ => continue,
+        };
+        let is_retired = drive.draining && drive.shards == 0;
+        let severity = if is_retired { Warning } else { Failure };
         let advice = "see `enfilade drive list` for the cause; mount the drive again, or use \
                       `enfilade drive replace`";
-        findings.add((Failure, "devices"), &subject, problem, advice);
+        findings.add((severity, "devices"), &drive.description, problem, advice);
+    }
+}
+
+/// Reports what clients cannot read or write.
+fn data(findings: &mut Findings, status: &Status) {
+    let advice = "see `enfilade status`; bring drives and enclosures back, or add some";
+    if status.volumes.unreadable > 0 {
+        let subject = counted(status.volumes.unreadable, "volume is", "volumes are");
+        findings.add(
+            (Failure, "devices"),
+            "the cluster",
+            format!("{subject} unreadable"),
+            advice,
+        );
+    }
+    for class in status
+        .classes
+        .iter()
+        .filter(|one| !one.writable && !one.removed)
+    {
+        let cause = class.problems.first().map_or("", String::as_str);
+        let problem = format!("class {} {cause}", class.name);
+        findings.add((Failure, "devices"), "the cluster", problem, advice);
     }
 }
 

@@ -42,10 +42,14 @@ pub(crate) const SERVER_NAME: &str = "join.enfilade.internal";
 /// The route that redeems a join token.
 pub(crate) const PATH: &str = "/join";
 
+/// Lists addresses of the host, to which the cluster is to connect before it responds.
+pub(crate) const PROBE_HEADER: &str = "x-enfilade-probe";
+
 /// The time allowed for the whole exchange.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-const RESPONSE_MAX: usize = 1 << 20;
+/// Enough to list 100,000 drives.
+const RESPONSE_MAX: usize = 128 << 20;
 
 /// The bytes before the seed in the PKCS#8 form of an Ed25519 key (RFC 8410).
 const PKCS8_PREFIX: &[u8] = b"\x30\x2e\x02\x01\x00\x30\x05\x06\x03\x2b\x65\x70\x04\x22\x04\x20";
@@ -95,17 +99,18 @@ impl Authority {
 }
 
 /// Exchanges a join token for the cluster's secrets. Also returns the local address of the
-/// connection. Changes nothing on either side.
+/// connection. The cluster tries to connect to the addresses in `probe`. Changes nothing on either
+/// side.
 ///
 /// # Errors
 /// When the cluster is unreachable, is not the one that the token names, or refuses the token.
-pub async fn redeem(token: &JoinToken) -> Result<(Admission, IpAddr)> {
+pub async fn redeem(token: &JoinToken, probe: &[String]) -> Result<(Admission, IpAddr)> {
     let exchange = async {
         let tcp = TcpStream::connect(&token.address).await;
         let tcp = tcp.context("cannot connect; check that the node runs and its port is open")?;
         let local = tcp.local_addr()?.ip();
         let stream = authenticate(tcp, token.fingerprint).await?;
-        Ok((request(stream, token).await?, local))
+        Ok((request(stream, token, probe).await?, local))
     };
     let result = tokio::time::timeout(TIMEOUT, exchange).await;
     result
@@ -134,7 +139,11 @@ async fn authenticate(tcp: TcpStream, fingerprint: Fingerprint) -> Result<TlsStr
     })
 }
 
-async fn request(stream: TlsStream<TcpStream>, token: &JoinToken) -> Result<Admission> {
+async fn request(
+    stream: TlsStream<TcpStream>,
+    token: &JoinToken,
+    probe: &[String],
+) -> Result<Admission> {
     let (mut sender, connection) =
         hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
     tokio::spawn(connection);
@@ -142,6 +151,7 @@ async fn request(stream: TlsStream<TcpStream>, token: &JoinToken) -> Result<Admi
     authorization.set_sensitive(true);
     let request = Request::post(PATH)
         .header(HOST, SERVER_NAME)
+        .header(PROBE_HEADER, probe.join(" "))
         .header(AUTHORIZATION, authorization)
         .body(Empty::<Bytes>::new())?;
     let (head, body) = sender.send_request(request).await?.into_parts();

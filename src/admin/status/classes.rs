@@ -302,8 +302,9 @@ impl<'a> ClassReview<'a> {
             let problems = class.problems.iter();
             let mut problems = problems.map(|problem| format!("class {} {problem}", class.name));
             let unwritable = (!class.writable).then(|| problems.next()).flatten();
-            // The other reasons and warnings cover the drives and the space of the whole cluster.
-            if class.name != STANDARD {
+            // Another reason covers the space of the whole cluster.
+            if class.name != STANDARD || class.drives < self.catalog.standard().profile.ack_floor()
+            {
                 status.reasons.extend(unwritable);
             }
             if class.name != STANDARD || !self.catalog.standard().intent.is_empty() {

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use enfilade_core::api::heartbeat::DriveReport;
 use enfilade_core::api::root::RootView;
+use enfilade_host::hardware::warnings;
 use enfilade_placement::{Drive, DriveId, DriveState, Topology};
 
 use super::space::Spaces;
@@ -21,6 +22,7 @@ pub(crate) fn list(facts: &Facts, processes: &[model::Process]) -> Vec<model::Dr
     let catalog = facts.catalog();
     let pool = |drive| catalog.as_ref()?.pool_of(drive);
     let leaving = facts.view.moves.leaving(topology);
+    let inventory = &facts.inventory;
     let show = |drive: &Drive| model::Drive {
         id: drive.id.to_string(),
         enclosure: drive.enclosure.get(),
@@ -34,8 +36,13 @@ pub(crate) fn list(facts: &Facts, processes: &[model::Process]) -> Vec<model::Dr
         shards: facts.tally.shards.get(&drive.id).map_or(0, |of| of.0),
         scrub: reports.scrub(drive),
         space: Some(spaces.of(drive.id)),
-        host: facts.inspection.hosts.get(&drive.enclosure).cloned(),
-        folder: facts.inspection.folder_of(drive).map(str::to_owned),
+        host: inventory.hosts.get(&drive.enclosure).cloned(),
+        folder: inventory.record(drive).and_then(|one| one.folder.clone()),
+        hardware: inventory.device(drive).cloned(),
+        health: (facts.inspection.drives.get(&drive.id)).and_then(|one| one.health),
+        warnings: warnings(inventory.critical_warning(drive)),
+        predicts_failure: inventory.predicts_failure(drive),
+        description: inventory.describe(drive),
         label: pool(drive.id).map(|pool| pool.label.clone()),
         draining: leaving.contains(&drive.id),
     };

@@ -7,9 +7,10 @@ use std::time::Duration;
 
 use enfilade_core::api::MetadataClient;
 use enfilade_core::api::root::RootView;
+use enfilade_host::hardware::Device;
 use enfilade_host::transport::Transport;
 use enfilade_placement::durability::Hardware;
-use enfilade_placement::{Drive, DriveId, Enclosure, EnclosureId, EnclosureState, Topology};
+use enfilade_placement::{DriveId, Enclosure, EnclosureId, EnclosureState, Topology};
 use futures::StreamExt as _;
 use parking_lot::Mutex;
 use tokio::time::timeout;
@@ -30,6 +31,8 @@ pub(crate) struct Inspection {
     pub(crate) machines: BTreeMap<EnclosureId, String>,
     /// The host name of each enclosure, kept in the same way.
     pub(crate) hosts: BTreeMap<EnclosureId, String>,
+    /// The configuration file of each enclosure, kept in the same way.
+    pub(crate) configs: BTreeMap<EnclosureId, String>,
     /// Each drive, kept in the same way.
     pub(crate) drives: BTreeMap<DriveId, LocalDrive>,
     /// The drives that are served at the address of each enclosure that answered this time.
@@ -47,19 +50,20 @@ impl Inspection {
         machine.map(String::as_str)
     }
 
-    /// The last known folder of a drive, unless the drive has since moved to another enclosure.
-    pub(crate) fn folder_of(&self, drive: &Drive) -> Option<&str> {
-        let known = self.drives.get(&drive.id);
-        let known = known.filter(|one| one.enclosure == drive.enclosure.get());
-        known?.folder.as_deref()
-    }
-
     /// Which enclosures share a machine and which drives share a device.
     pub(crate) fn hardware(&self) -> Hardware {
         let machines = self.machines.iter().map(|(id, machine)| (*id, machine));
         let devices = self.drives.values().filter_map(|drive| {
-            let device = &drive.file_system.as_ref()?.device;
-            Some((drive.id, (self.machine_of(drive)?, device)))
+            // The namespaces of one NVMe device are separate block devices.
+            let mut parts = drive.hardware.iter().flat_map(Device::parts);
+            let device = match parts.find(|(_, is_target)| !is_target) {
+                Some((device, _)) => ("", device),
+                None => (
+                    self.machine_of(drive)?,
+                    drive.file_system.as_ref()?.device.clone(),
+                ),
+            };
+            Some((drive.id, device))
         });
         Hardware::new(machines, devices)
     }
@@ -76,6 +80,8 @@ impl Inspection {
         if let Some(host) = &report.host {
             self.hosts.insert(id, host.clone());
         }
+        self.configs
+            .extend(report.config.clone().map(|path| (id, path)));
         for (name, fault) in &report.remote_faults {
             let fault = format!("{fault} (on enclosure {id})");
             self.remote_faults.entry(name.clone()).or_insert(fault);

@@ -12,7 +12,7 @@ pub(crate) fn gather(
     ready: bool,
     status: Option<&Status>,
 ) -> prometheus::Result<Vec<MetricFamily>> {
-    let gauges = Gauges(Registry::new());
+    let gauges = Gauges::default();
     gauges.one(
         "enfilade_admin_ready",
         "1 while /health/ready returns 200",
@@ -155,10 +155,17 @@ fn classes(gauges: &Gauges, status: &Status) -> prometheus::Result<()> {
     )
 }
 
-struct Gauges(Registry);
+/// The gauges of one scrape.
+#[derive(Default)]
+pub(crate) struct Gauges(pub(crate) Registry);
 
 impl Gauges {
-    fn family(&self, name: &str, help: &str, labels: &[&str]) -> prometheus::Result<GaugeVec> {
+    pub(crate) fn family(
+        &self,
+        name: &str,
+        help: &str,
+        labels: &[&str],
+    ) -> prometheus::Result<GaugeVec> {
         let family = GaugeVec::new(Opts::new(name, help), labels)?;
         self.0.register(Box::new(family.clone()))?;
         Ok(family)
@@ -170,7 +177,7 @@ impl Gauges {
         Ok(())
     }
 
-    fn by<'a>(
+    pub(crate) fn by<'a>(
         &self,
         name: &str,
         help: &str,

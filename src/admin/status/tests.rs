@@ -1,5 +1,6 @@
 mod blocked;
 mod hardware;
+mod service;
 mod splits;
 
 use std::time::Duration;

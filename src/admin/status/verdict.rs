@@ -1,6 +1,7 @@
 //! The reasons and warnings of the status, as shown to operators.
 
 use enfilade_core::api::level::Level;
+use enfilade_host::hardware;
 use enfilade_host::plural::counted;
 use enfilade_placement::units::ByteSize;
 use enfilade_placement::{Drive, DriveState, Enclosure, EnclosureState, Profile};
@@ -43,7 +44,7 @@ pub(super) fn reasons(
         }
     }
     for drive in view.topology.drives.values() {
-        reasons.extend(drive_reasons(drive, reports));
+        reasons.extend(drive_reasons(drive, facts, reports));
     }
     for group in &status.groups {
         let name = group_name(group.id);
@@ -156,12 +157,15 @@ fn device_reasons(device: &model::MetaDevice) -> Vec<String> {
 }
 
 /// The faults of a drive.
-fn drive_reasons(drive: &Drive, reports: &DriveReports<'_>) -> Vec<String> {
-    let (id, slot) = (drive.id, drive.slot);
-    let place = format!("slot {slot} of enclosure {}", drive.enclosure);
-    let mut reasons = Vec::new();
+fn drive_reasons(drive: &Drive, facts: &Facts, reports: &DriveReports<'_>) -> Vec<String> {
+    let (id, mut reasons) = (drive.id, Vec::new());
+    reasons.extend(device_warning(drive, facts).filter(|_| endangers_data(drive, facts)));
     if !matches!(drive.state, DriveState::Healthy | DriveState::Replaced) {
-        let mut reason = format!("drive {id} ({place}) is {}", word(drive.state));
+        let mut reason = format!(
+            "{} is {}",
+            facts.inventory.describe(drive),
+            word(drive.state)
+        );
         let why = reports.reason(drive);
         if !why.is_empty() {
             reason = format!("{reason}: {why}");
@@ -172,6 +176,33 @@ fn drive_reasons(drive: &Drive, reports: &DriveReports<'_>) -> Vec<String> {
         reasons.push(format!("ALARM: two drives have the UUID {id}: {twin}"));
     }
     reasons
+}
+
+/// Whether a drive predicts its failure, and still holds shards.
+fn endangers_data(drive: &Drive, facts: &Facts) -> bool {
+    facts.inventory.predicts_failure(drive) && facts.tally.shards.contains_key(&drive.id)
+}
+
+/// The critical warning of a drive that is in service, with the next step.
+fn device_warning(drive: &Drive, facts: &Facts) -> Option<String> {
+    let (inventory, view) = (&facts.inventory, &facts.view);
+    let words = hardware::warnings(inventory.critical_warning(drive)).join(", ");
+    if words.is_empty() || !drive.state.is_served() {
+        return None;
+    }
+    let (name, id) = (inventory.describe(drive), drive.id);
+    if !inventory.predicts_failure(drive) {
+        return Some(format!("{name} warns: {words}; check the cooling"));
+    }
+    let step = match (
+        endangers_data(drive, facts),
+        view.moves.leaving(&view.topology).contains(&id),
+    ) {
+        (false, true) => "it is empty and can be replaced".to_owned(),
+        (true, true) => "it is being drained".to_owned(),
+        (_, false) => format!("it is not being drained; see `enfilade plan drain --drive {id}`"),
+    };
+    Some(format!("{name} predicts its failure ({words}): {step}"))
 }
 
 /// The reason for a supervised process that is not running.
@@ -252,12 +283,13 @@ pub(super) fn warnings(
         ));
     }
     for drive in facts.view.topology.drives.values() {
+        warnings.extend(device_warning(drive, facts).filter(|_| !endangers_data(drive, facts)));
         let scrub = reports.scrub(drive);
         let late = scrub.filter(|scrub| scrub.oldest > scrub.period.saturating_mul(SCRUB_LATE));
         if let Some(scrub) = late {
             warnings.push(format!(
-                "drive {} has data that has not been scrubbed for {}; the scrub period is {}",
-                drive.id,
+                "{} has data that has not been scrubbed for {}; the scrub period is {}",
+                facts.inventory.describe(drive),
                 duration(scrub.oldest),
                 duration(scrub.period)
             ));
@@ -271,6 +303,7 @@ pub(super) fn warnings(
              software bug"
         ));
     }
+    warnings.extend(facts.inventory.shared_parts(&facts.view.topology));
     warnings.extend(tight_devices(status));
     warnings.extend(durability_warnings(status, facts));
     for group in &status.groups {

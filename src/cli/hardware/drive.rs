@@ -1,8 +1,9 @@
 //! `enfilade drive`: lists drives and manages their life cycle.
 
-use anyhow::Result;
+use anyhow::{Result, bail};
 use clap::{ArgGroup, Args, Subcommand};
 use enfilade_admin::model::classes::{LabelledDrives, SetLabel};
+use enfilade_admin::model::service::{BayLed, LocateDrive};
 use enfilade_admin::model::{self, MoveRequest, MoveResponse};
 use enfilade_host::plural::counted;
 use enfilade_placement::DriveId;
@@ -16,8 +17,10 @@ use crate::{AdminArgs, render};
 /// The subcommands of `drive` that only call the admin API.
 #[derive(Debug, Subcommand)]
 pub enum DriveCommand {
-    /// Lists drives with their state, space and scrub progress.
+    /// Lists drives with their bay, serial number, state, health, space and scrub progress.
     List(AdminArgs),
+    /// Lights the LED of a drive's bay.
+    Locate(LocateArgs),
     /// Labels drives, so that a storage class can be limited to them.
     Label(LabelArgs),
     /// Moves all data off drives so that they can be removed. Unreadable shards are rebuilt.
@@ -28,15 +31,28 @@ pub enum DriveCommand {
     Remove(RemoveDriveArgs),
 }
 
+/// Flags of `drive locate`.
+#[derive(Debug, Clone, Args)]
+pub struct LocateArgs {
+    /// UUID or serial number of the drive.
+    #[arg(value_name = "DRIVE")]
+    pub id: String,
+    /// Switches the LED off.
+    #[arg(long)]
+    pub(crate) off: bool,
+    #[command(flatten)]
+    pub admin: AdminArgs,
+}
+
 /// Flags of `drive label`.
 #[derive(Debug, Clone, Args)]
 #[command(group = ArgGroup::new("which").required(true).multiple(true))]
 pub struct LabelArgs {
     /// The label, such as TLC or QLC; `-` removes the label.
     pub label: String,
-    /// Drives to label.
-    #[arg(value_name = "UUID", group = "which")]
-    pub ids: Vec<DriveId>,
+    /// Drives to label, by UUID or serial number.
+    #[arg(value_name = "DRIVE", group = "which")]
+    pub ids: Vec<String>,
     /// Labels all drives that these enclosures have now.
     #[arg(
         long = "enclosure",
@@ -55,9 +71,9 @@ pub struct LabelArgs {
 /// Flags of `drive drain`.
 #[derive(Debug, Clone, Args)]
 pub struct DrainDriveArgs {
-    /// Drives to drain.
-    #[arg(value_name = "UUID", required = true)]
-    pub ids: Vec<DriveId>,
+    /// Drives to drain, by UUID or serial number.
+    #[arg(value_name = "DRIVE", required = true)]
+    pub ids: Vec<String>,
     #[command(flatten)]
     pub how: DrainArgs,
 }
@@ -65,8 +81,9 @@ pub struct DrainDriveArgs {
 /// Flags of `drive fail`.
 #[derive(Debug, Clone, Args)]
 pub struct FailDriveArgs {
-    /// Drive UUID.
-    pub id: DriveId,
+    /// UUID or serial number of the drive.
+    #[arg(value_name = "DRIVE")]
+    pub id: String,
     /// Proceeds even if volumes are left without redundancy until the rebuild finishes.
     #[arg(long)]
     pub(crate) force: bool,
@@ -77,8 +94,9 @@ pub struct FailDriveArgs {
 /// Flags of `drive remove`.
 #[derive(Debug, Clone, Args)]
 pub struct RemoveDriveArgs {
-    /// Drive UUID.
-    pub id: DriveId,
+    /// UUID or serial number of the drive.
+    #[arg(value_name = "DRIVE")]
+    pub id: String,
     #[command(flatten)]
     pub admin: AdminArgs,
 }
@@ -91,6 +109,7 @@ pub fn run(command: DriveCommand) -> Running {
                 let render = |all: &Vec<model::Drive>| render::drives(all);
                 show(args, "drives", render).await
             }
+            DriveCommand::Locate(args) => locate(args).await,
             DriveCommand::Label(args) => label(args).await,
             DriveCommand::Drain(args) => drain_drives(args).await,
             DriveCommand::Fail(args) => fail_drive(args).await,
@@ -99,10 +118,64 @@ pub fn run(command: DriveCommand) -> Running {
     })
 }
 
+/// Finds a drive by its UUID or its serial number.
+///
+/// # Errors
+/// When no drive has that name, or several do.
+pub fn find<'a>(all: &'a [model::Drive], name: &str) -> Result<&'a model::Drive> {
+    let id = name.parse::<DriveId>().ok().map(|id| id.to_string());
+    let is_named = |drive: &&model::Drive| {
+        let serial = drive.hardware.as_ref().and_then(|it| it.serial.as_deref());
+        Some(&drive.id) == id.as_ref() || serial.is_some_and(|it| it.eq_ignore_ascii_case(name))
+    };
+    let mut found: Vec<_> = all.iter().filter(is_named).collect();
+    // A device that was erased and added again has been two drives.
+    if found.iter().any(|drive| drive.state != "replaced") {
+        found.retain(|drive| drive.state != "replaced");
+    }
+    let name = render::printable(name);
+    match found[..] {
+        [drive] => Ok(drive),
+        [] => bail!("drive {name} is not part of the cluster; see `enfilade drive list`"),
+        _ => bail!(
+            "{} drives have the serial number {name}; name one by its UUID",
+            found.len()
+        ),
+    }
+}
+
+/// The UUIDs of drives that are named by UUID or by serial number.
+pub(super) async fn resolve(admin: &AdminArgs, names: &[String]) -> Result<Vec<DriveId>> {
+    if let Ok(ids) = names.iter().map(|name| name.parse()).collect() {
+        return Ok(ids);
+    }
+    let all: Vec<model::Drive> = client(admin)?.get("drives").await?;
+    let id = |name: &String| Ok(find(&all, name)?.id.parse()?);
+    names.iter().map(id).collect()
+}
+
+async fn resolve_one(admin: &AdminArgs, name: &String) -> Result<DriveId> {
+    Ok(resolve(admin, std::slice::from_ref(name)).await?[0])
+}
+
+async fn locate(args: &LocateArgs) -> Result<()> {
+    let client = client(&args.admin)?;
+    let all: Vec<model::Drive> = client.get("drives").await?;
+    let (drive, request) = (find(&all, &args.id)?, LocateDrive { off: args.off });
+    let led: BayLed = client
+        .post(&format!("drives/{}/locate", drive.id), &request)
+        .await?;
+    let state = if led.on { "on; --off ends that" } else { "off" };
+    let name = render::printable(&drive.description);
+    print(&args.admin, &led, || {
+        format!("the LED of {name} is {state}\n")
+    })
+}
+
 async fn label(args: &LabelArgs) -> Result<()> {
     let request = SetLabel {
         label: Some(args.label.clone()).filter(|label| label != "-"),
-        drives: args.ids.clone(),
+        drives: resolve(&args.admin, &args.ids).await?,
         enclosures: args.enclosures.clone(),
         force: args.force,
     };
@@ -119,8 +192,9 @@ async fn label(args: &LabelArgs) -> Result<()> {
 }
 
 async fn drain_drives(args: &DrainDriveArgs) -> Result<()> {
+    let ids = resolve(&args.how.admin, &args.ids).await?;
     let request = MoveRequest {
-        drive_ids: args.ids.iter().map(ToString::to_string).collect(),
+        drive_ids: ids.iter().map(ToString::to_string).collect(),
         ..MoveRequest::default()
     };
     drain(request, &named("drive", &args.ids), &args.how).await
@@ -131,7 +205,7 @@ async fn fail_drive(args: &FailDriveArgs) -> Result<()> {
         force: args.force,
         ..MoveRequest::default()
     };
-    let path = format!("drives/{}/fail", args.id);
+    let path = format!("drives/{}/fail", resolve_one(&args.admin, &args.id).await?);
     let response: MoveResponse = client(&args.admin)?.post(&path, &request).await?;
     print(&args.admin, &response, || {
         let plan = response.plan.clone().unwrap_or_default();
@@ -145,8 +219,44 @@ async fn fail_drive(args: &FailDriveArgs) -> Result<()> {
 
 async fn remove_drive(args: &RemoveDriveArgs) -> Result<()> {
     let (path, what) = (
-        format!("drives/{}/remove", args.id),
+        format!(
+            "drives/{}/remove",
+            resolve_one(&args.admin, &args.id).await?
+        ),
         format!("drive {}", args.id),
     );
     remove(&args.admin, &path, &what).await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_serial_number_names_the_one_drive_that_has_it_now() {
+        let drive = |(id, serial, state): (u128, &str, &str)| {
+            let drive = serde_json::json!({
+                "id": DriveId::new(id).to_string(), "enclosure": 1, "slot": 0, "state": state,
+                "reason": "", "twins": [], "present": true, "capacity": 1, "generation": 1,
+                "shards": 0, "hardware": {"serial": serial},
+            });
+            serde_json::from_value(drive).unwrap()
+        };
+        let all = [
+            (1, "A1", "replaced"),
+            (2, "A1", "gone"),
+            (3, "B", "slow"),
+            (4, "B", "slow"),
+        ];
+        let all = all.map(drive);
+        assert_eq!(find(&all, "a1").unwrap(), &all[1]);
+        assert_eq!(find(&all, &all[0].id).unwrap(), &all[0]);
+        for (name, cause) in [
+            ("B", "2 drives have"),
+            ("A", "not part of"),
+            ("", "not part of"),
+        ] {
+            assert!(find(&all, name).unwrap_err().to_string().contains(cause));
+        }
+    }
 }

@@ -1,7 +1,8 @@
 //! `enfilade enclosure`: lists enclosures and manages their life cycle.
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use clap::{Args, Subcommand};
+use enfilade_admin::model::service::{EnclosureList, StopVerdict};
 use enfilade_admin::model::{self, MoveRequest, MoveResponse};
 use enfilade_host::parse::seconds;
 use enfilade_placement::{ChainId, EnclosureId};
@@ -24,6 +25,10 @@ pub enum EnclosureCommand {
     Out(EnclosureOutArgs),
     /// Prevents an enclosure from being marked out during planned downtime.
     Maintenance(MaintenanceArgs),
+    /// Exits with status 1 if stopping enclosures would cause an outage.
+    ///
+    /// Enclosures that are down or in maintenance count as stopped.
+    OkToStop(OkToStopArgs),
     /// Permanently removes an empty enclosure from the cluster.
     Remove(RemoveEnclosureArgs),
     /// Restarts the process of an enclosure (`up --processes`).
@@ -85,6 +90,16 @@ pub struct DrainEnclosureArgs {
     pub how: DrainArgs,
 }
 
+/// Flags of `enclosure ok-to-stop`.
+#[derive(Debug, Clone, Args)]
+pub struct OkToStopArgs {
+    /// Enclosures that would stop together.
+    #[arg(value_name = "ID", required = true)]
+    pub ids: Vec<EnclosureId>,
+    #[command(flatten)]
+    pub admin: AdminArgs,
+}
+
 /// Flags of `enclosure remove`.
 #[derive(Debug, Clone, Args)]
 pub struct RemoveEnclosureArgs {
@@ -110,6 +125,9 @@ pub struct MaintenanceArgs {
     /// Ends the maintenance.
     #[arg(long, conflicts_with = "seconds")]
     pub end: bool,
+    /// Proceeds even if stopping the enclosure would cause an outage.
+    #[arg(long)]
+    pub(crate) force: bool,
     #[command(flatten)]
     pub admin: AdminArgs,
 }
@@ -125,6 +143,7 @@ pub(crate) async fn run(command: &EnclosureCommand) -> Result<()> {
         EnclosureCommand::Drain(args) => drain_enclosures(args).await,
         EnclosureCommand::Out(args) => out(args).await,
         EnclosureCommand::Maintenance(args) => maintenance(args).await,
+        EnclosureCommand::OkToStop(args) => ok_to_stop(args).await,
         EnclosureCommand::Remove(args) => remove_enclosure(args).await,
         EnclosureCommand::Start(args) => start(args).await,
         EnclosureCommand::Stop(args) => stop(args).await,
@@ -192,6 +211,7 @@ async fn drain_enclosures(args: &DrainEnclosureArgs) -> Result<()> {
 async fn maintenance(args: &MaintenanceArgs) -> Result<()> {
     let request = MoveRequest {
         undo: args.end,
+        force: args.force,
         for_seconds: args.seconds,
         ..MoveRequest::default()
     };
@@ -205,6 +225,29 @@ async fn maintenance(args: &MaintenanceArgs) -> Result<()> {
         ),
         None => format!("maintenance of enclosure {} has ended\n", args.id),
     })
+}
+
+async fn ok_to_stop(args: &OkToStopArgs) -> Result<()> {
+    let enclosures = args.ids.iter().map(|id| id.get()).collect();
+    let verdict: StopVerdict = client(&args.admin)?
+        .post("plan/stop", &EnclosureList { enclosures })
+        .await?;
+    let names = named("enclosure", &args.ids);
+    print(&args.admin, &verdict, || {
+        let warnings = verdict
+            .warnings
+            .iter()
+            .map(|one| format!("warning: {one}\n"));
+        warnings
+            .chain(verdict.ok.then(|| format!("ok to stop {names}\n")))
+            .collect()
+    })?;
+    ensure!(
+        verdict.ok,
+        "not ok to stop {names}: {}",
+        verdict.reasons.join("; ")
+    );
+    Ok(())
 }
 
 async fn remove_enclosure(args: &RemoveEnclosureArgs) -> Result<()> {

@@ -2,13 +2,14 @@
 
 use std::fmt::Write as _;
 
+use super::drive::resolve;
 use anyhow::Result;
 use clap::{Args, Subcommand};
 use enfilade_admin::model::{MoveRequest, MoveResponse, Plan};
 use enfilade_admin::status::durability;
 use enfilade_host::plural::counted;
 use enfilade_placement::units::ByteSize;
-use enfilade_placement::{ChainId, DriveId, EnclosureId};
+use enfilade_placement::{ChainId, EnclosureId};
 
 use super::rebalance::time;
 use crate::AdminArgs;
@@ -52,9 +53,9 @@ pub struct PlanDrainArgs {
     /// Enclosure to drain; may be repeated.
     #[arg(long = "enclosure", value_name = "ID")]
     pub named: Vec<EnclosureId>,
-    /// Drive to drain; may be repeated.
-    #[arg(long = "drive", value_name = "UUID")]
-    pub drives: Vec<DriveId>,
+    /// UUID or serial number of a drive to drain; may be repeated.
+    #[arg(long = "drive", value_name = "DRIVE")]
+    pub drives: Vec<String>,
     #[command(flatten)]
     pub admin: AdminArgs,
 }
@@ -62,9 +63,9 @@ pub struct PlanDrainArgs {
 /// Flags of `plan fail` and `plan remove`.
 #[derive(Debug, Clone, Args)]
 pub struct PlanSubjectArgs {
-    /// Drive UUID.
-    #[arg(long, value_name = "UUID", required_unless_present = "enclosure")]
-    pub drive: Option<DriveId>,
+    /// UUID or serial number of the drive.
+    #[arg(long, value_name = "DRIVE", required_unless_present = "enclosure")]
+    pub drive: Option<String>,
     /// Enclosure id.
     #[arg(long, value_name = "ID", conflicts_with = "drive")]
     pub enclosure: Option<EnclosureId>,
@@ -85,17 +86,19 @@ pub(crate) async fn run(command: &PlanCommand) -> Result<()> {
             ("plan/add", &args.admin, request)
         }
         PlanCommand::Drain(args) => {
+            let drives = resolve(&args.admin, &args.drives).await?;
             let enclosures = args.enclosures.iter().chain(&args.named);
             let request = MoveRequest {
                 enclosures: enclosures.map(|id| id.get()).collect(),
-                drive_ids: args.drives.iter().map(ToString::to_string).collect(),
+                drive_ids: drives.iter().map(ToString::to_string).collect(),
                 ..MoveRequest::default()
             };
             ("plan/drain", &args.admin, request)
         }
         PlanCommand::Fail(args) | PlanCommand::Remove(args) => {
+            let drive = resolve(&args.admin, args.drive.as_slice()).await?;
             let request = MoveRequest {
-                drive: args.drive.map(|drive| drive.to_string()),
+                drive: drive.first().map(ToString::to_string),
                 enclosure: args.enclosure.map(|id| id.get()),
                 ..MoveRequest::default()
             };
@@ -204,7 +207,7 @@ mod tests {
             };
             Some((args.enclosures.len() + args.named.len(), args.drives.len()))
         };
-        let uuid = DriveId::new(7);
+        let uuid = enfilade_placement::DriveId::new(7);
         assert_eq!(named("drain 2 5 7"), Some((3, 0)));
         assert_eq!(named("drain --enclosure 2"), Some((1, 0)));
         assert_eq!(named(&format!("drain --drive {uuid} 3")), Some((1, 1)));

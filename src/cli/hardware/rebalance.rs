@@ -182,7 +182,13 @@ fn bar(moves: &Moves, rate: u64) -> String {
         .checked_div(u128::from(moves.plan_bytes))
         .unwrap_or(BAR as u128);
     let filled = usize::try_from(filled).unwrap_or(BAR).min(BAR);
-    let left = moves.backlog_bytes.checked_div(rate);
+    // The last plan is complete, but another one is needed.
+    let is_unplanned = moves.backlog_bytes == 0 && moves.missing_shards > 0;
+    let filled = if is_unplanned { 0 } else { filled };
+    let left = moves
+        .backlog_bytes
+        .checked_div(rate)
+        .filter(|_| !is_unplanned);
     let left = left.map_or_else(|| "-".to_owned(), time);
     let waiting = match moves.waiting_for.is_empty() {
         true => String::new(),
@@ -276,6 +282,7 @@ mod tests {
         // A rebuild that is not planned yet, and one that waits for a drive.
         moves.missing_shards = 2;
         assert_eq!(outcome(&moves), None);
+        assert!(bar(&moves, 1).starts_with("[.") && bar(&moves, 1).contains("- left"));
         moves.awaited_shards = 2;
         let undone = outcome(&moves).unwrap().unwrap_err();
         assert!(undone.starts_with("2 shards are on absent drives"));

@@ -24,6 +24,8 @@ pub(super) struct Device {
     pub(super) path: PathBuf,
     pub(super) number: u64,
     sysfs: PathBuf,
+    /// The UUID of its file system, if the cluster knows that as one of its drives.
+    pub(super) adopted: Option<String>,
 }
 
 /// The mark of a file system, a partition table or another format, as wipefs reports it.
@@ -49,6 +51,7 @@ impl Device {
             path,
             number,
             sysfs: format!("/sys/dev/block/{major}:{minor}").into(),
+            adopted: None,
         }
     }
 
@@ -232,7 +235,7 @@ fn read_edges(device: &Path) -> std::io::Result<()> {
 }
 
 /// A system program, found even if `PATH` lacks the `sbin` folders.
-pub(super) fn program(name: &str) -> Command {
+pub(in crate::deploy) fn program(name: &str) -> Command {
     let mut path = std::env::var_os("PATH").unwrap_or_default();
     if !path.is_empty() {
         path.push(":");
@@ -248,7 +251,7 @@ pub(super) fn program(name: &str) -> Command {
 ///
 /// # Errors
 /// When the program cannot be started, or fails.
-pub(super) fn run(command: &mut Command, package: &str) -> Result<Vec<u8>> {
+pub(in crate::deploy) fn run(command: &mut Command, package: &str) -> Result<Vec<u8>> {
     let name = command.get_program().display().to_string();
     let output = command.output();
     let output = output.with_context(|| format!("cannot run {name}; install {package}"))?;

@@ -18,8 +18,8 @@ use enfilade_core::env::Env;
 use enfilade_host::{files, shell};
 use rustix::fs::{Access, access};
 
-use super::device::{Device, program, run};
-use super::mounts::{FSTAB, Fstab, Mounts};
+use super::device::{Device, Signature, program, run};
+use super::mounts::{Entry, FSTAB, Fstab, Mounts};
 use super::{ensure_plain, nearest_existing, printable};
 
 const MARKER_EXTENSION: &str = "formatting";
@@ -102,6 +102,9 @@ impl Stage {
                 ),
             };
         }
+        if device.adopted.as_deref() == Some(uuid) {
+            return Ok(Some(Self::Formatted(uuid.to_owned())));
+        }
         if !marker(root, uuid).exists() {
             return Ok(None);
         }
@@ -165,6 +168,14 @@ impl<'a> Formatter<'a> {
     /// # Errors
     /// When the device is no longer at that stage, or a step fails.
     pub(super) fn complete(&mut self, device: &Device, checked: &Stage) -> Result<PathBuf> {
+        // First, so that no other host can change the device after it was probed.
+        let is_adopted = device.adopted.is_some();
+        let is_guarded = super::sharing::reserve(device.number, is_adopted)?;
+        ensure!(
+            is_guarded || !is_adopted,
+            "its target offers no reservations, so its former host may still be writing to it; \
+             switch that host off, mount the device yourself, and list its mount point"
+        );
         let mut stage = Stage::of(device, &Mounts::read()?, self.root)?;
         ensure!(
             stage == *checked,
@@ -182,7 +193,8 @@ impl<'a> Formatter<'a> {
                 Stage::Formatted(uuid) => {
                     let folder = self.root.join(&uuid);
                     make_public_folder(&folder)?;
-                    self.fstab.add(&uuid, &folder, device.is_remote())?;
+                    self.fstab
+                        .add(("xfs", &uuid), &folder, device.is_remote())?;
                     Stage::Listed(folder)
                 }
                 Stage::Listed(folder) => mount(device, folder)?,
@@ -190,6 +202,46 @@ impl<'a> Formatter<'a> {
             };
         }
     }
+}
+
+/// Makes /etc/fstab mount at `folder` what is mounted there now. Does nothing for a folder that is
+/// not the mount point of a block device with a UUID.
+///
+/// # Errors
+/// When the device cannot be probed, or the file cannot be written.
+pub(in crate::deploy) fn make_permanent(folder: &Path) -> Result<()> {
+    let mounts = Mounts::read()?;
+    let Some(number) = mounts.at(folder).map(|mount| mount.device) else {
+        return Ok(());
+    };
+    let (major, minor) = (rustix::fs::major(number), rustix::fs::minor(number));
+    let name = fs::canonicalize(format!("/sys/dev/block/{major}:{minor}")).unwrap_or_default();
+    let Some(path) = name.file_name().map(|name| Path::new("/dev").join(name)) else {
+        return Ok(());
+    };
+    let device = Device::new(path, number);
+    let signatures = device.signatures()?;
+    let [
+        Signature {
+            kind,
+            uuid: Some(uuid),
+            ..
+        },
+    ] = &signatures[..]
+    else {
+        return Ok(());
+    };
+    let is_current = |entry: &Entry| {
+        entry.device() == Some(number) || entry.source == Path::new(&format!("UUID={uuid}"))
+    };
+    if mounts.entry(folder).is_some_and(is_current) {
+        return Ok(());
+    }
+    let mut fstab = Fstab::lock(Path::new(FSTAB))?;
+    fstab.retire(folder)?;
+    fstab.add((kind, uuid), folder, device.is_remote())?;
+    report(&format!("added {} to {FSTAB}", folder.display()));
+    Ok(())
 }
 
 /// Without `-f`, mkfs.xfs makes its own check for signatures.
@@ -251,6 +303,6 @@ fn new_uuid() -> String {
 }
 
 /// Prints progress. A closed terminal must not interrupt the work.
-fn report(line: &str) {
+pub(in crate::deploy) fn report(line: &str) {
     let _ = writeln!(std::io::stderr(), "{line}");
 }

@@ -3,11 +3,12 @@
 //! [`check`] examines every path and changes nothing, so one refused path leaves all the others
 //! untouched. [`Selection::prepare`] then formats and mounts the block devices.
 
-mod device;
+pub(super) mod device;
 mod folder;
-mod format;
-mod mounts;
+pub(super) mod format;
+pub(super) mod mounts;
 pub(crate) mod pattern;
+pub(super) mod sharing;
 #[cfg(test)]
 mod tests;
 
@@ -17,6 +18,8 @@ use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail, ensure};
+use enfilade_admin::model;
+use enfilade_host::hardware::Sysfs;
 use enfilade_placement::units::ByteSize;
 use enfilade_placement::{ClusterId, DriveId};
 
@@ -31,18 +34,28 @@ pub(crate) struct DriveArgs {
     /// Empty mount points or blank block devices. Patterns may contain *, ? and [a-z].
     #[arg(long, value_name = "PATTERN", required = true, num_args = 1..)]
     pub(crate) drives: Vec<PathBuf>,
+    #[command(flatten)]
+    pub(crate) how: PrepareArgs,
+    /// Capacity of each drive [default: the size of its file system].
+    #[arg(long, value_name = "SIZE")]
+    pub(crate) drive_capacity: Option<ByteSize>,
+}
+
+/// The flags that say what may become a drive.
+#[derive(Debug, Clone, clap::Args)]
+pub(crate) struct PrepareArgs {
     /// Accepts empty folders that are not mount points, or that share a file system.
     #[arg(long)]
     pub(crate) allow_folders: bool,
+    /// Accepts several namespaces of one NVMe device, and a target that another enclosure uses.
+    #[arg(long)]
+    pub(crate) allow_shared: bool,
     /// Formats blank block devices with XFS, mounts them, and adds them to /etc/fstab.
     #[arg(long)]
     pub(crate) format: bool,
     /// The folder under which --format mounts devices.
     #[arg(long, value_name = "FOLDER", default_value = "/mnt/enfilade")]
     pub(crate) mount_root: PathBuf,
-    /// Capacity of each drive [default: the size of its file system].
-    #[arg(long, value_name = "SIZE")]
-    pub(crate) drive_capacity: Option<ByteSize>,
 }
 
 /// A folder that is ready to be a drive.
@@ -50,7 +63,7 @@ pub(crate) struct DriveArgs {
 pub(crate) struct Drive {
     /// An absolute path in UTF-8, without symbolic links or control characters.
     pub(crate) folder: PathBuf,
-    /// The identity that an interrupted run gave it. The folder is empty if there is none.
+    /// The identity that it already has. The folder is empty if there is none.
     pub(crate) existing: Option<(ClusterId, DriveId)>,
 }
 
@@ -70,11 +83,16 @@ enum Candidate {
 
 /// Expands the patterns and examines every path. Changes nothing.
 ///
-/// A folder that already is a drive is accepted only if it belongs to the cluster `resume`.
+/// A folder that already is a drive is accepted only if it belongs to the cluster `resume`, and a
+/// device only if its file system is that of a drive in `known`.
 ///
 /// # Errors
 /// When any path is unsuitable. The message lists all of them.
-pub(crate) fn check(args: &DriveArgs, resume: Option<ClusterId>) -> Result<Selection> {
+pub(crate) fn check(
+    args: &DriveArgs,
+    resume: Option<ClusterId>,
+    known: &[model::Drive],
+) -> Result<Selection> {
     ensure!(
         args.drive_capacity
             .is_none_or(|size| size >= DRIVE_CAPACITY_MIN),
@@ -83,8 +101,9 @@ pub(crate) fn check(args: &DriveArgs, resume: Option<ClusterId>) -> Result<Selec
     let mut survey = Survey {
         args,
         resume,
+        known,
         mounts: Mounts::read()?,
-        mount_root: resolve("--mount-root", &args.mount_root)?,
+        mount_root: resolve("--mount-root", &args.how.mount_root)?,
         seen: BTreeSet::new(),
         claims: BTreeMap::new(),
     };
@@ -112,7 +131,7 @@ pub(crate) fn check(args: &DriveArgs, resume: Option<ClusterId>) -> Result<Selec
         resume,
     };
     if selection.has_devices() {
-        selection.ensure_outside("--mount-root", &args.mount_root)?;
+        selection.ensure_outside("--mount-root", &args.how.mount_root)?;
         Formatter::check(&selection.mount_root)?;
     }
     Ok(selection)
@@ -125,6 +144,9 @@ impl Selection {
     /// # Errors
     /// When a device has changed since the check, or cannot be formatted or mounted.
     pub(crate) fn prepare(mut self) -> Result<Vec<Drive>> {
+        for drive in self.ready() {
+            sharing::reserve(drive.folder.metadata()?.dev(), drive.existing.is_some())?;
+        }
         if self.has_devices() {
             let mut formatter = Formatter::lock(&self.mount_root)?;
             // The content of an existing file system is visible only once it is mounted, and may
@@ -143,6 +165,49 @@ impl Selection {
             }
         }
         Ok(self.ready().cloned().collect())
+    }
+
+    /// The drives in `known` that are part of this selection.
+    pub(crate) fn members<'a>(&self, known: &'a [model::Drive]) -> Vec<&'a model::Drive> {
+        let member = |candidate: &Candidate| match candidate {
+            Candidate::Ready(drive) => {
+                let id = drive.existing?.1.to_string();
+                known.iter().find(|one| one.id == id)
+            }
+            Candidate::Device(device, _) => with_file_system(known, device.adopted.as_ref()?),
+        };
+        self.candidates.iter().filter_map(member).collect()
+    }
+
+    /// Checks that these drives of `enclosure` share no hardware with each other or with `known`
+    /// ones. See [`sharing::check`].
+    pub(crate) fn ensure_independent(
+        &self,
+        how: &PrepareArgs,
+        enclosure: Option<u32>,
+        known: &[model::Drive],
+    ) -> Result<()> {
+        if how.allow_shared {
+            return Ok(());
+        }
+        let mounts = Mounts::read()?;
+        let describe = |candidate: &Candidate| {
+            let (path, number) = match candidate {
+                Candidate::Ready(drive) => (&drive.folder, mounts.at(&drive.folder)?.device),
+                Candidate::Device(device, _) => (&device.path, device.number),
+            };
+            Some((
+                path.display().to_string(),
+                Sysfs::default().describe(number)?,
+            ))
+        };
+        let new: Vec<_> = self.candidates.iter().filter_map(describe).collect();
+        let members = self.members(known);
+        sharing::check(
+            &new,
+            enclosure,
+            known.iter().filter(|it| !members.contains(it)),
+        )
     }
 
     /// Checks that the path of a flag, which need not exist, is not inside any drive.
@@ -184,6 +249,7 @@ impl Selection {
 struct Survey<'a> {
     args: &'a DriveArgs,
     resume: Option<ClusterId>,
+    known: &'a [model::Drive],
     mounts: Mounts,
     mount_root: PathBuf,
     /// The device and inode numbers of the paths so far. Block devices have no inode number here.
@@ -216,7 +282,12 @@ impl Survey<'_> {
         if !self.seen.insert((metadata.rdev(), None)) {
             return Ok(None);
         }
-        let device = Device::new(path, metadata.rdev());
+        let mut device = Device::new(path, metadata.rdev());
+        if !self.known.is_empty() {
+            let uuids = device.signatures()?.into_iter().filter_map(|it| it.uuid);
+            let mut uuids = uuids.filter(|uuid| with_file_system(self.known, uuid).is_some());
+            device.adopted = uuids.next();
+        }
         if let Some(medium) = device.medium()
             && let Some(other) = self.claim(Claim::Medium(medium), &device.path)
         {
@@ -227,7 +298,7 @@ impl Survey<'_> {
             return self.examine(folder);
         }
         ensure!(
-            self.args.format,
+            self.args.how.format || device.adopted.is_some(),
             "is a block device; add --format to give it a file system and a mount"
         );
         Ok(Some(Candidate::Device(device, stage)))
@@ -240,7 +311,7 @@ impl Survey<'_> {
         {
             bail!("holds drive {id}, and so does {other}; leave out the copy");
         }
-        if !self.args.allow_folders {
+        if !self.args.how.allow_folders {
             let mount = self.mounts.at(path).context(
                 "is not a mount point; mount a drive there, or add --allow-folders to store data \
                  on the file system that contains the folder",
@@ -260,6 +331,17 @@ impl Survey<'_> {
         let other = self.claims.insert(claim, path.to_owned())?;
         Some(other.display().to_string())
     }
+}
+
+fn with_file_system<'a>(known: &'a [model::Drive], uuid: &str) -> Option<&'a model::Drive> {
+    let has = |drive: &&model::Drive| {
+        let device = drive.hardware.as_ref();
+        device.is_some_and(|device| device.file_system.as_deref() == Some(uuid))
+    };
+    known
+        .iter()
+        .filter(has)
+        .min_by_key(|drive| drive.state == "replaced")
 }
 
 /// Returns the absolute form of the path of a flag, without symbolic links. It need not exist.

@@ -4,43 +4,65 @@ use std::ffi::OsString;
 use std::fs::{self, OpenOptions};
 use std::io::{ErrorKind, Write as _};
 use std::os::unix::ffi::OsStringExt as _;
-use std::os::unix::fs::OpenOptionsExt as _;
+use std::os::unix::fs::{FileExt as _, FileTypeExt as _, MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result};
 use enfilade_core::file_lock::FileLock;
 use enfilade_host::files;
 
-pub(super) const FSTAB: &str = "/etc/fstab";
+pub(in crate::deploy) const FSTAB: &str = "/etc/fstab";
 const MOUNTINFO: &str = "/proc/self/mountinfo";
 
 /// A mounted file system.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Mount {
+pub(in crate::deploy) struct Mount {
     /// The device number of the file system, which bind mounts and subvolumes share.
-    pub(super) device: u64,
-    pub(super) folder: PathBuf,
+    pub(in crate::deploy) device: u64,
+    pub(in crate::deploy) folder: PathBuf,
 }
 
 /// A line of /etc/fstab.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Entry {
+pub(in crate::deploy) struct Entry {
     /// The path of a device, or a tag such as `UUID=...`.
-    pub(super) source: PathBuf,
-    pub(super) folder: PathBuf,
+    pub(in crate::deploy) source: PathBuf,
+    pub(in crate::deploy) folder: PathBuf,
+    pub(in crate::deploy) options: String,
+}
+
+impl Entry {
+    /// The number of the block device that the line names, if that is present.
+    pub(in crate::deploy) fn device(&self) -> Option<u64> {
+        let source = self.source.to_str()?;
+        let path = match source.split_once('=').filter(|_| !source.starts_with('/')) {
+            Some((tag, name)) => format!(
+                "/dev/disk/by-{}/{}",
+                tag.to_lowercase(),
+                name.trim_matches('"')
+            ),
+            None => source.to_owned(),
+        };
+        let found = fs::metadata(path).ok()?;
+        found.file_type().is_block_device().then(|| found.rdev())
+    }
+
+    pub(in crate::deploy) fn has_option(&self, name: &str) -> bool {
+        self.options.split(',').any(|option| option == name)
+    }
 }
 
 /// A snapshot of both tables.
 #[derive(Debug)]
-pub(super) struct Mounts {
-    pub(super) current: Vec<Mount>,
-    pub(super) at_boot: Vec<Entry>,
+pub(in crate::deploy) struct Mounts {
+    pub(in crate::deploy) current: Vec<Mount>,
+    pub(in crate::deploy) at_boot: Vec<Entry>,
 }
 
 impl Mounts {
     /// # Errors
     /// When a table cannot be read. A missing /etc/fstab is empty.
-    pub(super) fn read() -> Result<Self> {
+    pub(in crate::deploy) fn read() -> Result<Self> {
         let current = fs::read(MOUNTINFO).with_context(|| format!("cannot read {MOUNTINFO}"))?;
         let at_boot = match fs::read(FSTAB) {
             Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
@@ -49,7 +71,7 @@ impl Mounts {
         Ok(Self::parse(&current, &at_boot))
     }
 
-    pub(super) fn parse(mountinfo: &[u8], fstab: &[u8]) -> Self {
+    pub(in crate::deploy) fn parse(mountinfo: &[u8], fstab: &[u8]) -> Self {
         let mount = |fields: Vec<&[u8]>| {
             let (major, minor) = str::from_utf8(fields.get(2)?).ok()?.split_once(':')?;
             Some(Mount {
@@ -61,6 +83,7 @@ impl Mounts {
             [source, folder, ..] if !source.starts_with(b"#") => Some(Entry {
                 source: unescape(source),
                 folder: unescape(folder),
+                options: String::from_utf8_lossy(fields.get(3).unwrap_or(&&[][..])).into_owned(),
             }),
             _ => None,
         };
@@ -70,14 +93,19 @@ impl Mounts {
         }
     }
 
+    /// The line of /etc/fstab for `folder`.
+    pub(in crate::deploy) fn entry(&self, folder: &Path) -> Option<&Entry> {
+        self.at_boot.iter().find(|entry| entry.folder == folder)
+    }
+
     /// The topmost mount whose mount point is `folder`.
-    pub(super) fn at(&self, folder: &Path) -> Option<&Mount> {
+    pub(in crate::deploy) fn at(&self, folder: &Path) -> Option<&Mount> {
         self.current.iter().rfind(|mount| mount.folder == folder)
     }
 }
 
 /// /etc/fstab, locked against other Enfilade commands until dropped.
-pub(super) struct Fstab {
+pub(in crate::deploy) struct Fstab {
     path: PathBuf,
     file: FileLock,
 }
@@ -85,7 +113,7 @@ pub(super) struct Fstab {
 impl Fstab {
     /// # Errors
     /// When the file cannot be opened for writing, or another process has locked it.
-    pub(super) fn lock(path: &Path) -> Result<Self> {
+    pub(in crate::deploy) fn lock(path: &Path) -> Result<Self> {
         let mut options = OpenOptions::new();
         let file = options.append(true).create(true).mode(0o644).open(path);
         let file = file.with_context(|| format!("cannot open {}", path.display()))?;
@@ -104,7 +132,12 @@ impl Fstab {
     ///
     /// # Errors
     /// When the file cannot be written. It then keeps its old content.
-    pub(super) fn add(&mut self, uuid: &str, folder: &Path, is_remote: bool) -> Result<()> {
+    pub(in crate::deploy) fn add(
+        &mut self,
+        (kind, uuid): (&str, &str),
+        folder: &Path,
+        is_remote: bool,
+    ) -> Result<()> {
         let failed = || format!("cannot add a mount to {}", self.path.display());
         let old = fs::read(&self.path).with_context(failed)?;
         let separator = match old.last() {
@@ -115,13 +148,33 @@ impl Fstab {
         let folder = folder.replace('\\', r"\134").replace(' ', r"\040");
         // Without this option, systemd may stop the network before it unmounts the device.
         let network = if is_remote { ",_netdev" } else { "" };
-        let line = format!("{separator}UUID={uuid} {folder} xfs nofail,noatime{network} 0 0\n");
+        let line = format!("{separator}UUID={uuid} {folder} {kind} nofail,noatime{network} 0 0\n");
         let written = (&*self.file).write_all(line.as_bytes());
         if let Err(error) = written.and_then(|()| self.file.sync_all()) {
             let _ = self.file.set_len(old.len() as u64);
             return Err(error).with_context(failed);
         }
         files::sync_folder(self.path.parent().unwrap_or(Path::new("."))).with_context(failed)
+    }
+
+    /// Durably turns the lines for `folder` into comments. One byte changes in each, so a crash
+    /// cannot tear the file.
+    ///
+    /// # Errors
+    /// When the file cannot be written.
+    pub(in crate::deploy) fn retire(&mut self, folder: &Path) -> Result<()> {
+        let attempt = || {
+            let (table, mut offset) = (fs::read(&self.path)?, 0);
+            let file = OpenOptions::new().write(true).open(&self.path)?;
+            for line in table.split_inclusive(|byte| *byte == b'\n') {
+                if Mounts::parse(b"", line).entry(folder).is_some() {
+                    file.write_all_at(b"#", offset)?;
+                }
+                offset += line.len() as u64;
+            }
+            file.sync_all()
+        };
+        attempt().with_context(|| format!("cannot remove a mount from {}", self.path.display()))
     }
 }
 

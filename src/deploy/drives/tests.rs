@@ -29,15 +29,18 @@ impl Host {
     fn args(&self, patterns: &[&str]) -> DriveArgs {
         DriveArgs {
             drives: patterns.iter().map(|it| self.root.join(it)).collect(),
-            allow_folders: true,
-            format: false,
-            mount_root: self.root.join("mounts"),
+            how: PrepareArgs {
+                allow_folders: true,
+                allow_shared: false,
+                format: false,
+                mount_root: self.root.join("mounts"),
+            },
             drive_capacity: None,
         }
     }
 
     fn select(&self, patterns: &[&str]) -> Vec<String> {
-        let selection = check(&self.args(patterns), None).unwrap();
+        let selection = check(&self.args(patterns), None, &[]).unwrap();
         let name = |drive: Drive| {
             let name = drive.folder.strip_prefix(&self.root).unwrap();
             name.display().to_string()
@@ -47,7 +50,7 @@ impl Host {
 }
 
 fn refusal(args: &DriveArgs, resume: Option<ClusterId>) -> String {
-    format!("{:#}", check(args, resume).unwrap_err())
+    format!("{:#}", check(args, resume, &[]).unwrap_err())
 }
 
 #[test]
@@ -121,7 +124,7 @@ fn all_refusals_are_reported_together_and_escaped() {
 fn a_path_inside_a_drive_is_found_through_links() {
     let host = Host::with(&["a"]);
     symlink("a", host.root.join("link")).unwrap();
-    let selection = check(&host.args(&["a"]), None).unwrap();
+    let selection = check(&host.args(&["a"]), None, &[]).unwrap();
     let outside = |name| {
         selection
             .ensure_outside("--state", &host.root.join(name))
@@ -143,7 +146,7 @@ fn a_tiny_capacity_is_refused() {
 fn a_plain_folder_needs_the_flag() {
     let host = Host::with(&["a"]);
     let mut args = host.args(&["a"]);
-    args.allow_folders = false;
+    args.how.allow_folders = false;
     assert!(refusal(&args, None).contains("is not a mount point"));
 }
 
@@ -156,7 +159,7 @@ fn a_drive_is_accepted_only_when_its_cluster_is_resumed() {
     for other in [None, Some(ClusterId::new(2))] {
         assert!(refusal(&args, other).contains("already holds drive"));
     }
-    let drives = check(&args, Some(cluster)).unwrap().prepare().unwrap();
+    let drives = check(&args, Some(cluster), &[]).unwrap().prepare().unwrap();
     let found: Vec<_> = drives.iter().map(|drive| drive.existing).collect();
     assert_eq!(found, [Some((cluster, drive)), None]);
     crate::role::drives::format(&host.root.join("b"), drive, cluster).unwrap();
@@ -180,14 +183,24 @@ fn an_fstab_entry_is_appended_on_its_own_line_under_a_lock() {
     fs::write(&path, b"# caf\xe9 menu").unwrap();
     let mut fstab = Fstab::lock(&path).unwrap();
     assert!(Fstab::lock(&path).is_err());
-    fstab.add("1234", folder, false).unwrap();
+    fstab.add(("xfs", "1234"), folder, false).unwrap();
     let table = fs::read(&path).unwrap();
     assert!(table.starts_with(b"# caf\xe9 menu\nUUID=1234 "));
     let expected = Entry {
         source: "UUID=1234".into(),
         folder: folder.into(),
+        options: "nofail,noatime".to_owned(),
     };
     assert_eq!(Mounts::parse(b"", &table).at_boot, [expected]);
+    fstab
+        .add(("ext4", "5"), Path::new("/other"), false)
+        .unwrap();
+    fstab.retire(folder).unwrap();
+    let left = Mounts::parse(b"", &fs::read(&path).unwrap()).at_boot;
+    assert_eq!(
+        Vec::from_iter(left.iter().map(|it| &it.source)),
+        [Path::new("UUID=5")]
+    );
 }
 
 #[test]
@@ -218,7 +231,7 @@ fn only_a_device_behind_a_network_is_mounted_with_netdev() {
         );
         Fstab::lock(&path)
             .unwrap()
-            .add("1", Path::new("/m"), remote)
+            .add(("xfs", "1"), Path::new("/m"), remote)
             .unwrap();
         let table = fs::read_to_string(path).unwrap();
         table.lines().last().unwrap().to_owned()
@@ -236,5 +249,48 @@ fn only_a_device_behind_a_network_is_mounted_with_netdev() {
             "UUID=1 /m xfs nofail,noatime 0 0",
             "{name}"
         );
+    }
+}
+
+#[test]
+fn a_device_serves_one_drive_and_a_target_one_enclosure() {
+    let device = |serial: &str, target: &str| enfilade_host::hardware::Device {
+        transport: Some("tcp".to_owned()),
+        serial: Some(serial.to_owned()),
+        targets: vec![target.to_owned()],
+        ..Default::default()
+    };
+    let known = serde_json::json!({
+        "id": "", "enclosure": 1, "slot": 0, "state": "gone", "reason": "", "twins": [],
+        "present": false, "capacity": 1, "generation": 1, "shards": 0,
+        "hardware": device("A", "10.0.0.1"),
+    });
+    let known: model::Drive = serde_json::from_value(known).unwrap();
+    for (enclosure, new, shared) in [
+        (1, [("B", "10.0.0.1"), ("C", "10.0.0.1")], None),
+        (
+            2,
+            [("B", "10.0.0.2"), ("C", "10.0.0.1")],
+            Some("target 10.0.0.1"),
+        ),
+        (
+            1,
+            [("B", "10.0.0.2"), ("A", "10.0.0.2")],
+            Some("device NVMe A"),
+        ),
+        (
+            2,
+            [("B", "10.0.0.2"), ("B", "10.0.0.2")],
+            Some("device NVMe B"),
+        ),
+    ] {
+        let new = new.map(|(serial, target)| (String::new(), device(serial, target)));
+        match (
+            sharing::check(&new, Some(enclosure), [&known].into_iter()),
+            shared,
+        ) {
+            (Err(error), Some(part)) => assert!(error.to_string().contains(part), "{error}"),
+            (result, shared) => assert_eq!(result.is_ok(), shared.is_none(), "{new:?}"),
+        }
     }
 }

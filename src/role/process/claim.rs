@@ -10,7 +10,7 @@ use enfilade_core::api::MetadataClient;
 use enfilade_core::api::roles::Role;
 use enfilade_core::api::root::{Addresses, RootView};
 use enfilade_core::env::Env;
-use enfilade_placement::{ChainId, Enclosure, EnclosureId, EnclosureState};
+use enfilade_placement::{Enclosure, EnclosureId, EnclosureState};
 
 /// How long a node listens for heartbeats of another node with its number; they come every second.
 const LISTEN: Duration = Duration::from_secs(4);
@@ -24,7 +24,6 @@ pub(crate) struct Claim {
     pub(crate) joined_before: bool,
     /// Whether it holds a replica of the root group.
     pub(crate) holds_root: bool,
-    pub(crate) chain: ChainId,
     pub(crate) addresses: Addresses,
 }
 
@@ -48,7 +47,7 @@ impl Claim {
         let Some(number) = self.number else {
             // A node that lost its identity file is recognised by its addresses.
             let mut known = enclosures.values();
-            let own = known.find(|one| one.chain == self.chain && is_at(one, &self.addresses));
+            let own = known.find(|one| is_at(one, &self.addresses));
             // The allocator continues after the highest number that has joined.
             let reserved = view.replicas.root.iter().max() > enclosures.keys().max();
             return match own {
@@ -113,6 +112,8 @@ pub(crate) async fn ensure_silent(
 
 #[cfg(test)]
 mod tests {
+    use enfilade_placement::ChainId;
+
     use super::*;
 
     fn addresses(host: u32) -> Addresses {
@@ -148,7 +149,6 @@ mod tests {
             number: number.map(EnclosureId::new),
             joined_before: false,
             holds_root: false,
-            chain: ChainId::new(1),
             addresses: addresses(host),
         }
     }

@@ -84,8 +84,9 @@ fn compose(context: &Context) -> Heartbeat {
     let (twins, scrubs) = (context.twins(), context.scrubs());
     let (engines, isolation) = (context.engines(), context.isolation());
     let logs = |drive: DriveId| {
-        let fill = engines.get(&drive).and_then(|engine| engine.fill().ok());
-        fill.map_or(0, |fill| fill.logs)
+        engines
+            .get(&drive)
+            .map_or(0, |engine| engine.known_fill().logs)
     };
     let drive = |(drive, condition): (DriveId, super::Condition)| DriveHeartbeat {
         drive,

@@ -6,7 +6,6 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use enfilade_core::api::heartbeat::ScrubSummary;
-use enfilade_core::env;
 
 use super::Context;
 use crate::engine::{CompactError, Engine, ShardKey, ShardStats, Throttle};
@@ -76,7 +75,10 @@ async fn compact_what_pays(
     loop {
         let now = context.node.host().env.clock.now();
         leave.retain(|_, until| *until > now);
-        let Ok(Some(key)) = engine.wasteful(|key| leave.contains_key(&key), &is_idle) else {
+        let Ok(Some(key)) = engine
+            .wasteful(|key| leave.contains_key(&key), &is_idle)
+            .await
+        else {
             return;
         };
         match engine.compact_at(key, throttle).await {
@@ -132,8 +134,8 @@ pub(super) async fn watch_scrub(context: Arc<Context>) {
             let Some(engine) = context.engine(id) else {
                 continue;
             };
-            let look = move || engine.scrub_coverage(within).ok();
-            let Ok(Some(state)) = env::spawn_blocking(look).await else {
+            let look = engine.blocking(move |engine| engine.scrub_coverage(within));
+            let Ok(state) = look.await else {
                 continue;
             };
             let scrub = ScrubSummary {
@@ -160,7 +162,7 @@ pub(super) async fn watch_scrub(context: Arc<Context>) {
 /// Scrubs the shards that are due, one at a time.
 async fn scrub_due(engine: &Arc<Engine>, settings: &Settings) {
     loop {
-        let Ok(state) = engine.scrub_state() else {
+        let Ok(state) = engine.blocking(Engine::scrub_state).await else {
             return;
         };
         let drive = engine.id().to_string();

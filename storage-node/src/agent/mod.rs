@@ -18,27 +18,30 @@ mod workers;
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use enfilade_core::api::MetadataClient;
 use enfilade_core::api::heartbeat::ScrubSummary;
 use enfilade_core::api::root::RootView;
+use enfilade_core::env;
 use enfilade_placement::units::ByteSize;
 use enfilade_placement::{DriveId, DriveState, Generation, RequestId, Volume, VolumeId};
+use futures::future::join_all;
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 
 use crate::api::Nodes;
 use crate::client::remote::Transport;
-use crate::drive::Drive;
 use crate::drive::file::{FileDrive, OpenError};
 use crate::drive::superblock::Superblock;
+use crate::drive::{Drive, reaper};
 use crate::engine::{Engine, ShardKey};
 use crate::server::StorageNode;
 
+use self::drives::discovery::Discovery;
 use self::gc::read_watermark::ReadWatermark;
 use self::own_shards::OwnShards;
 use self::workers::WorkerGroup;
@@ -130,6 +133,7 @@ pub struct Agent {
     context: Arc<Context>,
     tried: watch::Receiver<usize>,
     drives: usize,
+    discovery: Arc<Discovery>,
     workers: WorkerGroup,
 }
 
@@ -208,11 +212,13 @@ impl Agent {
         });
         let (tried_sender, tried) = watch::channel(0);
         let count = drives.len();
-        let workers = workers::start(&context, drives, shelf, &tried_sender);
+        let discovery = Arc::new(Discovery::new(&context, shelf, drives.clone()));
+        let workers = workers::start(&context, drives, Arc::clone(&discovery), &tried_sender);
         Self {
             context,
             tried,
             drives: count,
+            discovery,
             workers,
         }
     }
@@ -246,23 +252,62 @@ impl Agent {
         heartbeat::leave(&self.context).await;
     }
 
-    /// Stops all workers, flushes the indexes and releases the drives.
+    /// Stops all workers, flushes the indexes and releases the drives. Does not wait long for a
+    /// drive that hangs.
     pub async fn shutdown(self) {
-        self.workers.shutdown().await;
         let node = &self.context.node;
-        let clock = Arc::clone(&node.host().env.clock);
-        for engine in node.engines() {
-            node.withdraw(engine.id());
-            if let Err(error) = engine.close().await {
-                tracing::warn!(drive = %engine.id(), %error, "failed to close drive cleanly");
+        let (clock, slow) = (&node.host().env.clock, node.host().settings.slow_latency);
+        let engines: Vec<_> = node.engines().iter().map(Arc::downgrade).collect();
+        let give_up = async {
+            for (pause, is_final) in [(slow, false), (2 * SHUTDOWN_WAIT, true)] {
+                clock.sleep(pause).await;
+                for engine in engines.iter().filter_map(Weak::upgrade) {
+                    let is_hung = is_final || engine.stuck_for() >= slow;
+                    if is_hung {
+                        reaper::set_hung(engine.id(), engine.device());
+                        engine.abandon("the drive did not respond during the shutdown".to_owned());
+                    }
+                }
             }
-            // In-flight requests keep the drive locked until they finish.
-            let deadline = clock.now() + SHUTDOWN_WAIT;
-            while Arc::strong_count(&engine) > 1 && clock.now() < deadline {
-                clock.sleep(SHUTDOWN_PAUSE).await;
-            }
+            clock.sleep(SHUTDOWN_WAIT).await;
+        };
+        let stop = async {
+            self.workers.shutdown().await;
+            join_all(
+                node.engines()
+                    .into_iter()
+                    .map(|engine| release(node, engine)),
+            )
+            .await;
+        };
+        tokio::select! {
+            biased;
+            () = stop => {}
+            () = give_up => {}
         }
     }
+
+    /// Also serves this drive from now on, unless it is served already.
+    pub fn add_drive(&self, spec: DriveSpec) {
+        self.discovery.add(spec);
+    }
+}
+
+/// Stops serving a drive, flushes its index and unlocks it.
+async fn release(node: &StorageNode, engine: Arc<Engine>) {
+    let (clock, drive, device) = (&node.host().env.clock, engine.id(), engine.device());
+    node.withdraw(drive);
+    if let Err(error) = engine.close().await {
+        tracing::warn!(%drive, %error, "failed to close drive cleanly");
+    }
+    // In-flight requests keep the drive locked until they finish.
+    let deadline = clock.now() + SHUTDOWN_WAIT;
+    while Arc::strong_count(&engine) > 1 && clock.now() < deadline {
+        clock.sleep(SHUTDOWN_PAUSE).await;
+    }
+    let is_held = Arc::strong_count(&engine) > 1;
+    let _ = env::spawn_blocking(move || drop(engine)).await;
+    reaper::set_hung(drive, device.filter(|_| is_held));
 }
 
 impl Context {

@@ -3,6 +3,7 @@
 mod doubt;
 mod dropped;
 mod full;
+mod hang;
 mod hints;
 mod left;
 mod moves;

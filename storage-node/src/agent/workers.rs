@@ -14,8 +14,8 @@ use tokio::sync::watch;
 use super::drives::discovery::Discovery;
 use super::drives::{self, DriveWorker};
 use super::{
-    Context, DriveSpec, Shelf, fence, gc, heartbeat, maintenance, moves, reach, recovery, repair,
-    verify, watch_root,
+    Context, DriveSpec, fence, gc, heartbeat, maintenance, moves, reach, recovery, repair, verify,
+    watch_root,
 };
 use crate::client::remote::Transport;
 use crate::engine::Engine;
@@ -78,11 +78,10 @@ impl WorkerGroup {
 pub(super) fn start(
     context: &Arc<Context>,
     specs: Vec<DriveSpec>,
-    shelf: Option<Shelf>,
+    discovery: Arc<Discovery>,
     tried: &watch::Sender<usize>,
 ) -> WorkerGroup {
     let workers = WorkerGroup::new(context);
-    let discovery = Arc::new(Discovery::new(context, shelf, specs.clone()));
     workers.spawn("drive_discovery", move |context| {
         drives::discovery::scan(context, Arc::clone(&discovery))
     });

@@ -174,6 +174,8 @@ impl ShardClient for MemoryNode {
             }
         }
         self.pass().await?;
+        // The committer has its own threads, and must not lose a race against the timeout.
+        let _time = enfilade_core::testing::hold_time();
         self.client.append(request).await
     }
 

@@ -1,13 +1,10 @@
 //! Direct I/O writes. The device reads aligned data where it is; the rest is first copied into a
 //! pooled staging buffer.
 
-use std::fs::{File, OpenOptions};
+use std::fs::File;
 use std::io::{self, IoSlice};
 use std::ops::Range;
-use std::os::unix::fs::OpenOptionsExt;
-use std::path::Path;
 
-use rustix::fs::OFlags;
 use rustix::io::{Errno, pwritev};
 
 use crate::pool::{BLOCK, Buffer};
@@ -21,14 +18,6 @@ pub(crate) const STAGED_BYTES_MAX: usize = 1088 * 1024;
 /// Shorter stretches are copied even if they are aligned, because a device accepts only so many
 /// segments in one request.
 const IN_PLACE_BYTES_MIN: usize = 16 * 1024;
-
-/// Opens an existing file with `O_DIRECT`. Returns `None` if that fails.
-pub(super) fn open_direct(path: &Path) -> Option<File> {
-    let mut options = OpenOptions::new();
-    options.read(true).write(true);
-    options.custom_flags(OFlags::DIRECT.bits().cast_signed());
-    options.open(path).ok()
-}
 
 /// Writes all slices, which must total whole blocks, with direct I/O. Returns `false` without
 /// writing if the file rejects direct I/O.

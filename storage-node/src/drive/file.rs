@@ -13,10 +13,12 @@ use std::sync::Arc;
 use enfilade_core::file_lock::FileLock;
 use enfilade_placement::DriveId;
 use parking_lot::Mutex;
+use rustix::fs::OFlags;
 
 pub(super) use self::next::PREFETCHED_BYTES_MAX;
 use self::open::OpenFile;
-use super::{Drive, DriveFile, FileSystemId, Open, Result, Space, direct, sys};
+use super::handle::FileHandle;
+use super::{Drive, DriveFile, FileSystemId, Open, Result, Space, sys};
 use crate::drive::superblock::{self, Superblock, SuperblockError};
 
 const LOCK: &str = "lock";
@@ -244,8 +246,10 @@ impl FileDrive {
             return Vec::new();
         };
         let folder = |entry: io::Result<fs::DirEntry>| {
-            let path = entry.ok()?.path();
-            path.is_dir().then_some(path)
+            let entry = entry.ok()?;
+            // The entry's type needs no call to the drive that is mounted there.
+            let (kind, path) = (entry.file_type().ok()?, entry.path());
+            (kind.is_dir() || path.is_dir()).then_some(path)
         };
         let mut folders: Vec<PathBuf> = entries.filter_map(folder).collect();
         folders.sort();
@@ -338,6 +342,9 @@ impl FileDrive {
             TryLockError::WouldBlock => OpenError::Locked(path.to_owned()),
             TryLockError::Error(error) => failed(error),
         })?;
+        if has_writer(path) {
+            return Err(OpenError::Locked(path.to_owned()));
+        }
         let folder = File::open(path).map_err(failed)?;
         let identity = folder.metadata().map_err(failed)?;
         let file_system = FileSystemId(identity.dev());
@@ -386,6 +393,16 @@ impl FileDrive {
     }
 }
 
+/// Whether a process that has lost the drive's lock may still be writing to one of its logs.
+fn has_writer(path: &Path) -> bool {
+    let is_locked = |entry: fs::DirEntry| {
+        let lock = File::open(entry.path()).map(FileLock::acquire);
+        matches!(lock, Ok(Err(TryLockError::WouldBlock)))
+    };
+    let logs = fs::read_dir(path.join("shards")).into_iter().flatten();
+    logs.flatten().any(is_locked)
+}
+
 /// Syncs all ancestors of `path`, so that newly created directory entries are durable.
 fn sync_above(path: &Path) -> io::Result<()> {
     for folder in path.ancestors().skip(1) {
@@ -416,11 +433,12 @@ impl Drive for FileDrive {
     }
 
     fn open(&self, name: &str, how: Open) -> Result<Arc<dyn DriveFile>> {
-        let mut options = OpenOptions::new();
-        options.read(true).write(true).create_new(how == Open::New);
+        let mut flags = OFlags::empty();
+        flags.set(OFlags::CREATE | OFlags::EXCL, how == Open::New);
         let path = self.at(name);
-        let file = options.open(&path)?;
-        Ok(Arc::new(OpenFile::new(file, direct::open_direct(&path))))
+        let file = FileHandle::open(&path, flags)?;
+        let direct = FileHandle::open(&path, OFlags::DIRECT).ok();
+        Ok(Arc::new(OpenFile::new(file, direct)))
     }
 
     fn list(&self, folder: &str) -> Result<Vec<String>> {

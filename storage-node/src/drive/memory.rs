@@ -9,11 +9,12 @@ mod file;
 mod state;
 pub mod volatile;
 
+use std::backtrace::Backtrace;
 use std::io::IoSlice;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use self::file::Change;
 use self::state::{Failure, NameChange, State};
@@ -52,6 +53,7 @@ pub struct MemoryDrive {
     file_system: FileSystemId,
     /// The life in which it was plugged in: whoever used it before a crash is gone with it.
     life: u64,
+    hangs: Arc<(Mutex<bool>, Condvar)>,
 }
 
 impl Default for MemoryDrive {
@@ -67,6 +69,7 @@ impl MemoryDrive {
             state: Arc::new(Mutex::new(State::new())),
             file_system,
             life: 0,
+            hangs: Arc::default(),
         }
     }
 
@@ -92,7 +95,29 @@ impl MemoryDrive {
     /// Does something to the drive, unless it is to fail, or the power goes meanwhile.
     fn act<T>(&self, action: Option<Action>, act: impl FnOnce(&mut State) -> T) -> Result<T> {
         point();
+        let (thread, mut state) = (std::thread::current().id(), self.state());
+        if state.watched == Some(thread) {
+            state
+                .watched_calls
+                .push(Backtrace::force_capture().to_string());
+        }
+        drop(state);
+        let (hangs, thawed) = &*self.hangs;
+        thawed.wait_while(&mut hangs.lock(), |hangs| *hangs);
         self.state().act(self.life, action, act)
+    }
+
+    /// Makes every call block, or ends that.
+    pub fn set_hung(&self, hangs: bool) {
+        *self.hangs.0.lock() = hangs;
+        self.hangs.1.notify_all();
+    }
+
+    /// Returns the backtraces of the calls that this thread has made since it last asked.
+    pub fn calls_of_this_thread(&self) -> Vec<String> {
+        let mut state = self.state();
+        state.watched = Some(std::thread::current().id());
+        std::mem::take(&mut state.watched_calls)
     }
 
     /// Lets the file system hold so many bytes from now on.
@@ -272,7 +297,8 @@ impl DriveFile for MemoryFile {
         hold: &ReadGuard,
     ) -> Option<QueuedRead> {
         // Some of it can be, at another time than it was asked for.
-        if (offset / 512 + len as u64).is_multiple_of(2) {
+        let is_watched = self.drive.state().watched.is_some();
+        if (offset / 512 + len as u64).is_multiple_of(2) || is_watched {
             return None;
         }
         let (hold, drive, id) = (Arc::clone(hold), self.drive.clone(), self.id);

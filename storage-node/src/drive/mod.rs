@@ -7,9 +7,11 @@
 mod ahead;
 mod direct;
 pub mod file;
+mod handle;
 mod lenient;
 #[cfg(any(test, feature = "test-util"))]
 pub mod memory;
+pub(crate) mod reaper;
 mod ring;
 pub mod superblock;
 mod sys;
@@ -250,8 +252,8 @@ pub trait DriveFile: Send + Sync {
         self.read_vec(offset, len).map(Bytes::from)
     }
 
-    /// Reads without blocking if the whole range is cached. Otherwise returns `None`, and may have
-    /// started device reads for it.
+    /// Reads without blocking if the whole range is in memory. Real files never do: even a read
+    /// with `RWF_NOWAIT` starts read-ahead, which waits for a hung device.
     fn read_held(&self, _offset: u64, _len: usize) -> Option<Vec<u8>> {
         None
     }

@@ -14,7 +14,6 @@
 //! and guard (memory budget, drive permit) with the ring.
 
 use std::any::Any;
-use std::fs::File;
 use std::future::Future;
 use std::io;
 use std::ops::Range;
@@ -27,13 +26,14 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use io_uring::{IoUring, Probe, opcode, types};
+use io_uring::{IoUring, Probe, opcode, squeue, types};
 use parking_lot::{Mutex, MutexGuard};
 use rustix::io::Errno;
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 use tokio::runtime::{Handle, RuntimeFlavor};
 
+use crate::drive::handle::FileHandle;
 use crate::pool::Buffer;
 
 /// Maximum number of threads with their own rings. Further threads share them.
@@ -150,7 +150,7 @@ enum Slot {
     /// In flight.
     Flying {
         buffer: Buffer,
-        file: Arc<File>,
+        file: Arc<FileHandle>,
         hold: ReadGuard,
         waker: Option<Waker>,
         /// Whether the caller is still waiting.
@@ -215,7 +215,7 @@ impl Ring {
     /// Queues a read of `len` bytes. Returns `None` if the ring is full.
     fn begin(
         &self,
-        file: &Arc<File>,
+        file: &Arc<FileHandle>,
         (offset, len): (u64, usize),
         hold: ReadGuard,
     ) -> Option<usize> {
@@ -231,9 +231,13 @@ impl Ring {
             })
         })?;
         let fd = types::Fd(file.as_raw_fd());
+        // The kernel hands such an entry to its own threads without trying it first.
+        let mut flags = squeue::Flags::empty();
+        flags.set(squeue::Flags::ASYNC, !file.submits_at_once);
         let entry = opcode::Read::new(fd, address.as_ptr(), count)
             .offset(offset)
             .build()
+            .flags(flags)
             .user_data(key as u64);
         // SAFETY: the buffer holds at least `len` bytes. It stays in the table with the open file
         // until the kernel completes the entry: the table is never dropped, and only `drain`
@@ -405,12 +409,12 @@ pub(super) struct PendingRead {
 /// Starts reading `place` (offset, length), of which `part` is returned. `None` if the read cannot
 /// be queued.
 pub(super) fn read(
-    file: &Arc<File>,
+    file: &Arc<FileHandle>,
     place: (u64, usize),
     part: Range<usize>,
     hold: &ReadGuard,
 ) -> Option<PendingRead> {
-    let alone = if place.1 <= ALONE_BYTES_MAX {
+    let alone = if place.1 <= ALONE_BYTES_MAX && file.submits_at_once {
         ring_alone(place.1)
     } else {
         None
@@ -419,13 +423,13 @@ pub(super) fn read(
 }
 
 /// Like [`read`], but for a caller that may claim the result later.
-pub(super) fn read_for_later(file: &Arc<File>, place: (u64, usize)) -> Option<PendingRead> {
+pub(super) fn read_for_later(file: &Arc<FileHandle>, place: (u64, usize)) -> Option<PendingRead> {
     begin(None, file, place, 0..0, Arc::new(()))
 }
 
 fn begin(
     alone: Option<&'static Ring>,
-    file: &Arc<File>,
+    file: &Arc<FileHandle>,
     place: (u64, usize),
     part: Range<usize>,
     hold: ReadGuard,

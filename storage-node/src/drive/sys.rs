@@ -18,7 +18,7 @@ use super::Space;
 pub(super) fn read_vec(file: &File, offset: u64, len: usize) -> io::Result<Vec<u8>> {
     let mut bytes: Vec<u8> = Vec::with_capacity(len);
     while bytes.len() < len {
-        match read_more(file, offset, &mut bytes, (len, 0)) {
+        match read_more(file, offset, &mut bytes, len) {
             Ok(0) => break,
             Ok(_) => {}
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
@@ -28,24 +28,8 @@ pub(super) fn read_vec(file: &File, offset: u64, len: usize) -> io::Result<Vec<u
     Ok(bytes)
 }
 
-/// Reads `len` bytes if they are all in the page cache. Otherwise the kernel starts reading the
-/// first missing pages.
-pub(super) fn read_held(file: &File, offset: u64, len: usize) -> Option<Vec<u8>> {
-    let mut bytes: Vec<u8> = Vec::with_capacity(len);
-    while bytes.len() < len {
-        let read = read_more(file, offset, &mut bytes, (len, libc::RWF_NOWAIT));
-        read.ok().filter(|read| *read > 0)?;
-    }
-    Some(bytes)
-}
-
 /// Appends the result of one read to `bytes`, which start at `offset`, up to a total of `len`.
-fn read_more(
-    file: &File,
-    offset: u64,
-    bytes: &mut Vec<u8>,
-    (len, flags): (usize, libc::c_int),
-) -> io::Result<usize> {
+fn read_more(file: &File, offset: u64, bytes: &mut Vec<u8>, len: usize) -> io::Result<usize> {
     let at = signed(offset + bytes.len() as u64)?;
     let want = len.saturating_sub(bytes.len());
     bytes.reserve(want);
@@ -60,7 +44,7 @@ fn read_more(
     )]
     // SAFETY: the kernel writes at most `iov_len` bytes to the spare capacity, which has room for
     // them and is borrowed for the call; the descriptor is open as long as `file` is.
-    let result = unsafe { libc::preadv2(file.as_raw_fd(), &raw const slice, 1, at, flags) };
+    let result = unsafe { libc::preadv2(file.as_raw_fd(), &raw const slice, 1, at, 0) };
     let read = usize::try_from(result).map_err(|_| io::Error::last_os_error())?;
     // SAFETY: preadv2 initialized the first `read` bytes of the spare capacity.
     #[expect(unsafe_code, reason = "the kernel initialized the bytes")]
@@ -155,7 +139,7 @@ pub(super) fn sync_file_system(file: &File) -> io::Result<bool> {
 }
 
 /// Returns the magic number of the file system that holds `file`.
-fn kind(file: &File) -> io::Result<FsWord> {
+pub(super) fn kind(file: &File) -> io::Result<FsWord> {
     Ok(retry_on_intr(|| fs::fstatfs(file))?.f_type)
 }
 

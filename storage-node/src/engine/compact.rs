@@ -373,16 +373,16 @@ impl Engine {
     ///
     /// # Errors
     /// If the drive's free space cannot be read.
-    pub(crate) fn wasteful(
-        &self,
+    pub(crate) async fn wasteful(
+        self: &Arc<Self>,
         leave: impl Fn(ShardKey) -> bool,
         is_idle: impl Fn(&ShardStats) -> bool,
     ) -> Result<Option<ShardKey>, EngineError> {
+        let device = self.blocking(Self::device_space).await?;
         let shards = self.shards().into_iter();
         let shards = shards.filter(|shard| !leave(shard.key));
         let settings = &self.host.settings;
         let limits = (settings.compact_waste_percent, settings.full_percent);
-        let device = self.device_space()?;
         let space = (self.measure(device), device.available);
         Ok(choose::choose(shards, space, limits, is_idle))
     }
@@ -410,6 +410,10 @@ impl Engine {
         let held = Arc::new(Mutex::new(Some(begun)));
         let mut cleanup = Cleanup(Some(Arc::clone(&held)));
         let outcome = self.drive_compaction(&held, key, throttle).await;
+        if self.failure().is_some() {
+            // A call that hangs may hold the lock.
+            return outcome;
+        }
         cleanup.0 = None;
         let left = lock(&held).take();
         let metrics = &self.host.metrics.upkeep;

@@ -51,9 +51,8 @@ impl Files {
         }
         let file = open()?;
         let mut cached = lock(&self.open);
-        if is_current() {
-            cached.put(log, &file, self.most);
-        }
+        let evicted = is_current().then(|| cached.put(log, &file, self.most));
+        drop((cached, evicted));
         Ok(file)
     }
 
@@ -72,31 +71,33 @@ impl Files {
 
     /// Caches a log's file, replacing that of an earlier incarnation.
     pub(super) fn put(&self, log: LogId, file: &Arc<dyn DriveFile>) {
-        lock(&self.open).put(log, file, self.most);
+        let _evicted = lock(&self.open).put(log, file, self.most);
     }
 
     /// Evicts a shard's file. Must be called when its log is removed.
     pub(super) fn forget(&self, key: ShardKey) {
-        lock(&self.open).files.remove(&key);
+        let _evicted = lock(&self.open).files.remove(&key);
     }
 }
 
 impl FileCache {
-    fn put(&mut self, log: LogId, file: &Arc<dyn DriveFile>, most: usize) {
+    /// Returns the evicted files. Closing them may block, so it must wait until the lock is free.
+    fn put(&mut self, log: LogId, file: &Arc<dyn DriveFile>, most: usize) -> Vec<CachedFile> {
         self.uses += 1;
         let held = CachedFile {
             used: self.uses,
             incarnation: log.incarnation,
             file: Arc::clone(file),
         };
-        self.files.insert(log.key, held);
+        let mut evicted = Vec::from_iter(self.files.insert(log.key, held));
         let most = descriptors::cache_limit(most);
         while self.files.len() > most {
             let oldest = self.files.iter().min_by_key(|(_, held)| held.used);
             if let Some(key) = oldest.map(|(key, _)| *key) {
-                self.files.remove(&key);
+                evicted.extend(self.files.remove(&key));
             }
         }
+        evicted
     }
 }
 

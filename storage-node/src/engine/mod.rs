@@ -21,6 +21,7 @@ mod recover;
 mod reindex;
 mod rows;
 mod scrub;
+mod space;
 pub(crate) mod throttle;
 mod unlogged;
 
@@ -81,9 +82,6 @@ const DAMAGED_INDEX: &str = "index-damaged";
 
 /// Granularity of hole punching: one file system block.
 const PUNCH_BYTES: u64 = 4096;
-
-/// How long a space measurement is cached.
-const SPACE_AGE: Duration = Duration::from_millis(500);
 
 /// An error from an engine operation.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -192,8 +190,7 @@ pub struct Engine {
     committer: Arc<Committer>,
     appends: Budget,
     reads: Arc<Semaphore>,
-    /// Set while a reader attempts a cache-only read on an async thread.
-    trying: AtomicBool,
+    waits: health::hang::Waits,
     recent: read::HeaderCache,
     shards: Mutex<BTreeMap<ShardKey, Arc<Shard>>>,
     /// Shards without a log that may have had one.
@@ -216,6 +213,10 @@ pub struct Engine {
     /// Bytes of metadata backups on the drive.
     backups: AtomicU64,
     space: Mutex<Option<(Duration, SpaceUsage)>>,
+    /// The last response of the file system.
+    device_space: Mutex<Space>,
+    /// Held by the task that waits for a measurement, so that the others share it.
+    measuring: tokio::sync::Mutex<()>,
     /// The drive's service time and the process clock at open.
     clock: (u64, Duration),
 }
@@ -411,77 +412,6 @@ impl Engine {
         self.files.put(log, file);
     }
 
-    /// Returns the drive's space usage, at most half a second old.
-    ///
-    /// # Errors
-    /// If the file system query fails, which also fails the drive.
-    pub fn fill(&self) -> Result<SpaceUsage, EngineError> {
-        let now = self.host.env.clock.now();
-        let mut space = lock(&self.space);
-        if let Some((when, fill)) = *space
-            && now.saturating_sub(when) < SPACE_AGE
-        {
-            return Ok(fill);
-        }
-        let fill = self.fill_now()?;
-        *space = Some((now, fill));
-        Ok(fill)
-    }
-
-    /// A folder on the drive's file system, and the space of that file system. `None` for a drive
-    /// in memory, or when the file system does not answer. Blocks.
-    pub fn file_system(&self) -> Option<(std::path::PathBuf, Space)> {
-        Some((self.drive.index_folder()?, self.drive.space().ok()?))
-    }
-
-    /// The folder for metadata backups. The path follows the drive if it is moved or unmounted,
-    /// and is valid only while this engine lives.
-    pub fn backup_folder(&self) -> Option<std::path::PathBuf> {
-        self.drive.backup_folder()
-    }
-
-    /// The size of the backups on the drive, as last set.
-    pub fn backup_bytes(&self) -> u64 {
-        self.backups.load(Ordering::Relaxed)
-    }
-
-    /// Sets the size of the backups in [`Engine::backup_folder`], which counts as used space.
-    pub fn set_backup_bytes(&self, bytes: u64) {
-        if self.backups.swap(bytes, Ordering::Relaxed) != bytes {
-            *lock(&self.space) = None;
-        }
-    }
-
-    /// Measures the drive's space usage, bypassing the cache.
-    fn fill_now(&self) -> Result<SpaceUsage, EngineError> {
-        Ok(self.measure(self.device_space()?))
-    }
-
-    fn device_space(&self) -> Result<Space, EngineError> {
-        self.drive.space().map_err(|error| self.fail(&error))
-    }
-
-    fn measure(&self, device: Space) -> SpaceUsage {
-        let (mut ours, mut dead) = (0u64, 0u64);
-        for shard in lock(&self.shards).values() {
-            let log = lock(&shard.log);
-            ours += log.tail.saturating_sub(log.row.punched);
-            dead += log.row.dead.saturating_sub(log.row.punched);
-        }
-        let capacity = self.capacity.unwrap_or(u64::MAX).min(device.total);
-        let taken = ours.saturating_add(self.backup_bytes());
-        let free = match self.capacity {
-            Some(_) => capacity.saturating_sub(taken).min(device.available),
-            None => device.available.min(capacity),
-        };
-        SpaceUsage {
-            capacity,
-            used: capacity - free,
-            logs: ours,
-            dead,
-        }
-    }
-
     /// Punches holes for deleted fragments below the proven offset. Above it, a punched payload
     /// would look like a torn tail after a crash, and truncation would lose acknowledged records.
     fn reclaim(&self, shard: &Shard, file: &dyn DriveFile, freed: Vec<FreedRange>) {
@@ -562,8 +492,10 @@ impl Engine {
             return Ok(false);
         }
         log.row.damaged = 0;
-        let id = key.log(log.row.incarnation);
-        self.told(self.rows().put_shard(id, &log.row))?;
+        let row = log.row.clone();
+        // Async tasks take this lock, and the index may block.
+        drop(log);
+        self.told(self.rows().put_shard(key.log(row.incarnation), &row))?;
         Ok(true)
     }
 

@@ -1,7 +1,7 @@
 //! Opening an engine: index, logs, recovery.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 
 use enfilade_core::descriptors::Reservation;
@@ -134,19 +134,35 @@ impl Engine {
             tracing::info!(drive = %id, ?log, "removing index rows of an obsolete shard log");
             rows.clear_log(log)?;
         }
+        Self::assemble(
+            host,
+            (drive, id, capacity),
+            index,
+            (shards, recovered, base),
+        )
+    }
+
+    fn assemble(
+        host: &Host,
+        (drive, id, capacity): (Arc<dyn Drive>, DriveId, Option<u64>),
+        index: Arc<dyn Index>,
+        (shards, recovered, base): (BTreeMap<ShardKey, Arc<Shard>>, Report, u64),
+    ) -> Result<Arc<Self>, EngineOpenError> {
         let committer = host.committers.of(drive.file_system());
         let settings = &host.settings;
         // Each log is open twice: for buffered and for direct I/O.
         let cached_files = 2 * settings.open_logs as usize + usize::from(settings.open_index_files);
         Ok(Arc::new(Self {
             id,
+            device_space: Mutex::new(drive.space()?),
+            measuring: tokio::sync::Mutex::default(),
             drive,
             index,
             committer: committer.map_err(|error| EngineOpenError::Failed(error.to_string()))?,
             appends: Budget::new(settings.drive_queue.get()),
             reads: Arc::new(Semaphore::new(settings.drive_reads as usize)),
             recent: super::read::HeaderCache::default(),
-            trying: AtomicBool::new(false),
+            waits: super::health::hang::Waits::default(),
             files: Files::new(settings.open_logs),
             _descriptors: Reservation::new(FIXED_FILES, cached_files),
             shards: Mutex::new(shards),

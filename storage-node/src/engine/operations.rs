@@ -16,7 +16,6 @@ use crate::api::append::{AppendAck, FragmentHeader};
 use crate::api::read::InventoryBlob;
 use crate::erasure::checksum::{FragmentSeed, verify};
 use crate::host::Lease;
-use crate::sync;
 
 /// Blobs examined per step of a shard scan.
 const WALK_BLOBS: usize = 512;
@@ -56,14 +55,29 @@ pub struct Orphan {
 }
 
 impl Engine {
-    /// Admits an append by reserving memory for it, before its payload is received.
+    /// Admits an append by reserving memory for it, before its payload is received. May block.
     ///
     /// # Errors
     /// [`EngineError::Failed`], [`EngineError::Full`] (PROTOCOLS 15) or [`EngineError::Busy`]
     /// (PROTOCOLS 16). Nothing is reserved then.
     pub fn admit(&self, bytes: u64) -> Result<Admission, EngineError> {
         self.check_alive()?;
-        let fill = self.fill()?;
+        self.fill()?;
+        self.reserve(bytes)
+    }
+
+    /// Like [`Engine::admit`], for async tasks.
+    pub(crate) async fn await_admission(
+        self: &Arc<Self>,
+        bytes: u64,
+    ) -> Result<Admission, EngineError> {
+        self.check_alive()?;
+        self.current_fill().await?;
+        self.reserve(bytes)
+    }
+
+    fn reserve(&self, bytes: u64) -> Result<Admission, EngineError> {
+        let fill = self.known_fill();
         // Include admitted appends that may not have reached the drive yet.
         let taken = fill.used.saturating_add(self.appends.leased());
         if taken.saturating_add(bytes) > self.host.settings.append_limit(fill.capacity) {
@@ -127,7 +141,8 @@ impl Engine {
             _leases: admission.leases,
         };
         self.committer.offer(order)?;
-        let done = answer.await.map_err(|_| self.stopped())??;
+        let answer = async { answer.await.map_err(|_| self.stopped())? };
+        let done = self.unless_abandoned(answer).await?;
         self.host.metrics.appended.inc_by(fragments);
         self.host.metrics.appended_bytes.inc_by(bytes);
         Ok(AppendAck {
@@ -150,8 +165,11 @@ impl Engine {
             reply,
             _leases: Vec::new(),
         };
-        self.committer.send(order).await?;
-        answer.await.map_err(|_| self.stopped())?
+        self.unless_abandoned(async {
+            self.committer.send(order).await?;
+            answer.await.map_err(|_| self.stopped())?
+        })
+        .await
     }
 
     /// Durably deletes a blob, or inclusive runs of its stripes. Idempotent.
@@ -265,17 +283,6 @@ impl Engine {
                 .unwrap_or_else(|| Ok((Vec::new(), false)))
         })
         .await
-    }
-
-    pub(super) async fn blocking<T: Send + 'static>(
-        self: &Arc<Self>,
-        act: impl FnOnce(&Self) -> Result<T, EngineError> + Send + 'static,
-    ) -> Result<T, EngineError> {
-        let engine = Arc::clone(self);
-        let stopped = || EngineError::Failed("a blocking task of the drive was aborted".to_owned());
-        sync::blocking(move || act(&engine))
-            .await
-            .ok_or_else(stopped)?
     }
 
     fn inventory_now(

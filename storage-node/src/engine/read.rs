@@ -23,10 +23,6 @@ use crate::drive::{DriveError, DriveFile, ReadGuard, ReadMode, lacks_descriptors
 use crate::erasure::checksum::CHECKSUM_BLOCK_BYTES;
 use crate::sync::{self, lock};
 
-/// How often a reader yields while waiting for another's cache-only attempt. One yield is usually
-/// enough, and is much cheaper than a thread handoff.
-const TURNS_MAX: u32 = 64;
-
 /// The verified blocks that cover a fragment range, with checksums for the receiver to verify.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Blocks {
@@ -117,7 +113,8 @@ impl Engine {
         verifier: Verifier,
     ) -> Vec<Result<Blocks, FragmentFault>> {
         loop {
-            let (log, answers) = match self.attempt(key, blob, &ranges, verifier).await {
+            let attempt = self.unless_reads_hang(self.attempt(key, blob, &ranges, verifier));
+            let (log, answers) = match attempt.await.and_then(|read| read) {
                 Ok(read) => read,
                 Err(fault) => return ranges.iter().map(|_| Err(fault.clone())).collect(),
             };
@@ -162,7 +159,7 @@ impl Engine {
         if let Some(read) = self.read_here(key, blob, ranges, verifier).await {
             return Ok(read);
         }
-        let permit = Arc::clone(&self.reads).acquire_owned().await;
+        let permit = self.read_permit().await;
         let (engine, ranges) = (Arc::clone(self), ranges.to_vec());
         let read = sync::blocking(move || {
             let _permit = permit;
@@ -194,18 +191,11 @@ impl Engine {
             let fetch = fetch.verified_by(verifier);
             return Some((Some(log), self.queue(&fetch, file.as_ref()).await?));
         }
-        let attempt = || {
-            let index = self.index.held()?;
-            let fetch = Fetch(
-                found
-                    .planner(Rows(index.as_ref()), blob)
-                    .plan(ranges)
-                    .ok()?,
-            );
-            Some((fetch.read_held(file.as_ref()), fetch))
-        };
-        let (held, fetch) = self.one_at_a_time(attempt).await?;
-        if let Some(answers) = held {
+        let planned = found
+            .planner(Rows(self.index.held()?.as_ref()), blob)
+            .plan(ranges);
+        let fetch = Fetch(planned.ok()?);
+        if let Some(answers) = fetch.read_held(file.as_ref()) {
             return Some((Some(log), answers));
         }
         let fetch = fetch.verified_by(verifier);
@@ -219,26 +209,12 @@ impl Engine {
         Some((Some(log), answers))
     }
 
-    /// Runs cache-only attempts one at a time. If the kernel blocks one on a hung drive anyway, it
-    /// stalls only one runtime thread.
-    async fn one_at_a_time<T>(&self, attempt: impl FnOnce() -> Option<T>) -> Option<T> {
-        for _ in 0..TURNS_MAX {
-            if !self.trying.swap(true, Ordering::Acquire) {
-                let outcome = attempt();
-                self.trying.store(false, Ordering::Release);
-                return outcome;
-            }
-            tokio::task::yield_now().await;
-        }
-        None
-    }
-
     /// Reads asynchronously, holding one of the drive's read permits.
     async fn queue(&self, fetch: &Fetch, file: &dyn DriveFile) -> Option<RangeResults> {
         if fetch.is_long() {
             return None;
         }
-        let permit: ReadGuard = Arc::new(Arc::clone(&self.reads).acquire_owned().await);
+        let permit: ReadGuard = Arc::new(self.read_permit().await);
         let clock = &self.host.env.clock;
         let began = clock.now();
         let answers = fetch.read_queued(file, &permit).await?;

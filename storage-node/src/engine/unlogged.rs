@@ -47,7 +47,10 @@ impl Engine {
         change: Change,
     ) -> Result<(), EngineError> {
         let record = Arc::clone(&self.unlogged.records);
-        if self.has_room_for(Arc::strong_count(&record) as u64 - 1)? {
+        if self
+            .has_room_for(Arc::strong_count(&record) as u64 - 1)
+            .await?
+        {
             let work = match change {
                 Change::Delete(blob) => Work::Delete {
                     blob,
@@ -70,13 +73,13 @@ impl Engine {
     }
 
     /// Whether this many records leave half of the reserve.
-    fn has_room_for(&self, records: u64) -> Result<bool, EngineError> {
+    async fn has_room_for(self: &Arc<Self>, records: u64) -> Result<bool, EngineError> {
         self.check_alive()?;
-        let cached = self.fill()?;
+        let cached = self.current_fill().await?;
         let reserve = cached.capacity - self.host.settings.append_limit(cached.capacity);
         let free = |used: u64| cached.capacity.saturating_sub(used + records * BLOCK);
         Ok(free(cached.used) >= reserve / 2 + UNMEASURED_MAX
-            || free(self.fill_now()?.used) >= reserve / 2)
+            || free(self.blocking(Self::fill_now).await?.used) >= reserve / 2)
     }
 
     /// Runs on the committer's thread, between groups.

@@ -178,7 +178,8 @@ impl StorageNode {
         let engine = self.engine(&header.at)?;
         self.check_open(&header.at).await?;
         let admission = engine
-            .admit(header.payload_len() as u64)
+            .await_admission(header.payload_len() as u64)
+            .await
             .map_err(|error| shard_error(header.at.volume, error))?;
         Ok(AdmittedAppend {
             engine,
@@ -275,6 +276,7 @@ impl StorageNode {
             // it.
             engine.spend(bytes, TrafficClass::Moves, PACED_MAX).await;
         }
+        engine.await_read_turn().await;
         let lease = self.host.reads.lease(bytes).await;
         let _step = moves.then(|| self.host.share.begin());
         let key = shard_key(&request.at);

@@ -198,8 +198,10 @@ impl Scenario {
                 metadata::stall(&self.world.process(host).meta_folder(), time);
             }
             Item::HungDrive => {
-                self.occur(fault, format_args!("{} for {:?}", drive.id, 2 * time));
-                drive.hang(2 * time).await;
+                // After a minute, the node gives the drive up.
+                let time = 2 * time + MINUTE * u32::from(self.chance(10));
+                self.occur(fault, format_args!("{} for {time:?}", drive.id));
+                drive.hang(time).await;
             }
             Item::FullDrive => {
                 self.occur(fault, format_args!("{} for {time:?}", drive.id));

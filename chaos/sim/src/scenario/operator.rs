@@ -122,7 +122,24 @@ impl Scenario {
             if let Err(error) = self.act(Admin(self.pick(&GATEWAYS)), action).await {
                 trace::note(format_args!("{action:?} failed: {error:#}"));
             }
+            if self.chance(5) {
+                self.reorder_chain().await;
+            }
         }
+    }
+
+    /// Gives the enclosures of the first chain new positions. It fails below level 3.
+    async fn reorder_chain(&self) {
+        let admin = Admin(self.pick(&GATEWAYS));
+        let Ok(status) = admin.get("status").await else {
+            return;
+        };
+        let chain = &status["chains"][0];
+        let mut order = Vec::from_iter(hosts_in(&chain["enclosures"]).iter().map(|it| it.0));
+        order.shuffle(&mut *self.dice());
+        let path = format!("chains/{}/order", chain["id"]);
+        let done = admin.post(path, json!({"enclosures": order})).await;
+        trace::note(format_args!("chain order {order:?}: {}", done.is_ok()));
     }
 
     /// Whether the drain waits until the cluster has been full and emptied again.

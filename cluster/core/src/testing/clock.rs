@@ -104,6 +104,14 @@ pub fn fast_forward() {
     }
 }
 
+/// Keeps paused time from jumping until the result is dropped, for a wait on a thread other than
+/// tokio's. Paced time goes on.
+pub fn hold_time() -> impl Send {
+    let (guard, mut released) = mpsc::channel::<()>(1);
+    tokio::task::spawn_blocking(move || released.blocking_recv());
+    guard
+}
+
 fn start_pacer() -> JoinHandle<()> {
     let (ticker, mut ticks) = mpsc::channel(1);
     // Paused time does not jump while a blocking task runs.
@@ -145,6 +153,18 @@ mod tests {
         clock.advance(HOUR);
         futures::executor::block_on(clock.sleep(HOUR));
         assert_eq!((clock.now(), clock.wall_ms()), (2 * HOUR, 7_200_005));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn held_time_waits_for_a_thread() {
+        let (held, (done, work)) = (hold_time(), oneshot::channel());
+        std::thread::spawn(move || {
+            std::thread::sleep(STEP_MAX);
+            done.send(())
+        });
+        timeout(STEP, work).await.unwrap().unwrap();
+        drop(held);
+        sleep(1000 * HOUR).await;
     }
 
     #[tokio::test(start_paused = true)]

@@ -6,7 +6,8 @@ use axum::extract::{Request, State};
 use enfilade_core::env::Env;
 use enfilade_host::settings::MetaAddress;
 use enfilade_host::transport::policy::Policy;
-use enfilade_placement::{Enclosure, EnclosureState};
+use enfilade_placement::{Enclosure, EnclosureState, Topology};
+use futures::future::join_all;
 use hyper::StatusCode;
 use hyper::header::AUTHORIZATION;
 use tokio::time::timeout;
@@ -16,11 +17,16 @@ use crate::api::extract::{Cluster, Json};
 use crate::api::routes::{Admin, Routes};
 use crate::api::table::Access::Write;
 use crate::api::table::{Route, post};
-use crate::health::FACTS_TIMEOUT;
+use crate::health::{FACTS_TIMEOUT, Sources};
 use crate::join::enrolment;
 use crate::join::token::{JoinToken, VALID_SECONDS_DEFAULT, VALID_SECONDS_MAX};
 use crate::model::join::{Admission, ChainMembers, IssuedJoinToken, JoinTokenRequest};
 use crate::server::Client;
+use crate::status::gather::Volumes;
+use crate::status::{self, ports};
+
+/// The ports of a host that are probed: for the admin API, metadata and data.
+const PROBES_MAX: usize = 3;
 
 pub(in crate::api) fn routes() -> Vec<Route> {
     vec![
@@ -83,12 +89,29 @@ async fn admit(State(admin): State<Arc<Admin>>, request: Request) -> Reply<Admis
         .and_then(|presented| presented.verify(&token, Env::real().clock.wall_ms()))
         .map_err(|error| AdminError::new(StatusCode::UNAUTHORIZED, error))?;
 
+    let probed = request.headers().get(enrolment::PROBE_HEADER);
+    let probed = probed
+        .and_then(|value| value.to_str().ok())
+        .unwrap_or_default();
+    let probe = async |address: &str| {
+        let error = ports::exchange(address).await.err()?;
+        Some(format!("{address}: {error}"))
+    };
+    let probes: Vec<_> = probed
+        .split_whitespace()
+        .take(PROBES_MAX)
+        .map(probe)
+        .collect();
+    let unreachable = join_all(probes).await.into_iter().flatten().collect();
+
     let metadata = Arc::clone(admin.metadata()?);
     let cluster = Cluster { admin, metadata };
-    let view = timeout(FACTS_TIMEOUT, cluster.view()).await??;
-    let documents = cluster.documents().await?;
-    let policy = Policy::read(&documents).map_err(AdminError::internal)?;
-    let progress = policy.progress(&documents, &view.topology);
+    let facts = cluster
+        .facts_with(Volumes::Sums, Sources::Processes)
+        .await?;
+    let (view, documents) = (&facts.view, &facts.documents);
+    let policy = Policy::read(documents).map_err(AdminError::internal)?;
+    let progress = policy.progress(documents, &view.topology);
     // A change does not wait for a host that has not registered yet, which could thus miss it.
     if progress.phase.is_some() {
         return Err(AdminError::unavailable(
@@ -103,7 +126,22 @@ async fn admit(State(admin): State<Arc<Admin>>, request: Request) -> Reply<Admis
         enclosure: one.id,
         address: one.meta_address.clone(),
     });
-    let mut cabled = Vec::from_iter(enclosures.values());
+    tracing::info!(?peer, "admitted a host with a join token");
+    Ok(Json(Admission {
+        token: token.text(),
+        root_user: cluster.admin.credentials.user.clone(),
+        root_password: cluster.admin.credentials.password.clone(),
+        tls: progress.mode,
+        metadata: metadata.collect(),
+        chains: chains(&view.topology),
+        enclosures: status::build(&facts, &[]).enclosures,
+        drives: status::drives::list(&facts, &[]),
+        unreachable,
+    }))
+}
+
+fn chains(topology: &Topology) -> ChainMembers {
+    let mut cabled = Vec::from_iter(topology.enclosures.values());
     cabled.sort_by_key(|one| one.position);
     let mut chains = ChainMembers::new();
     for enclosure in cabled {
@@ -112,13 +150,5 @@ async fn admit(State(admin): State<Arc<Admin>>, request: Request) -> Reply<Admis
             .or_default()
             .push(enclosure.id);
     }
-    tracing::info!(?peer, "admitted a host with a join token");
-    Ok(Json(Admission {
-        token: token.text(),
-        root_user: cluster.admin.credentials.user.clone(),
-        root_password: cluster.admin.credentials.password.clone(),
-        tls: progress.mode,
-        metadata: metadata.collect(),
-        chains,
-    }))
+    chains
 }

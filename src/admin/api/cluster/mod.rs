@@ -1,6 +1,7 @@
 //! The cluster as a whole: its status, processes, keys, settings and jobs.
 
 pub(super) mod directory;
+pub(super) mod events;
 pub(crate) mod jobs;
 pub(super) mod join;
 pub(super) mod keyring;

@@ -1,10 +1,12 @@
-//! Lists, drains, fails, removes and replaces drives.
+//! Lists, drains, fails, removes, replaces and locates drives.
 
 use enfilade_core::api::damage;
 use enfilade_core::api::moves::Subject;
 use enfilade_core::api::root::RootCommand;
+use enfilade_host::hardware::service::{self, Request};
 use enfilade_host::plural::counted;
 use enfilade_placement::{DriveId, DriveState, VolumeState};
+use http::Method;
 use serde_json::{Value, json};
 
 use super::actions::{drain_subjects, remove_subject};
@@ -12,8 +14,10 @@ use super::plans::{Change, dry_run};
 use crate::api::error::{AdminError, Reply};
 use crate::api::extract::{Cluster, Json, Param, Target};
 use crate::api::table::Access::{Read, Write};
-use crate::api::table::{Route, get, post};
+use crate::api::table::{Route, get, internal, post};
+use crate::client::AdminClient;
 use crate::health::Sources;
+use crate::model::service::{BayLed, LocateDrive};
 use crate::model::{MoveRequest, MoveResponse};
 use crate::status::gather::Volumes;
 use crate::{model, status};
@@ -29,6 +33,15 @@ pub(in crate::api) fn routes() -> Vec<Route> {
             .about("Removes an empty drive (`drive remove`)."),
         post("/drives/{id}/replace", Write, replace)
             .about("Replaces a drive (`drive replace`). The response is empty."),
+        post("/drives/{id}/locate", Write, locate)
+            .about("Switches the LED of a drive's bay (`drive locate`).")
+            .fails(
+                409,
+                "The bay is unknown, or its host cannot switch an LED for it.",
+            ),
+        internal(Method::POST, "/local/locate", Write, switch_led)
+            .about("Switches the LED of a bay of this host.")
+            .for_peers(),
     ]
 }
 
@@ -119,4 +132,45 @@ async fn replace(
         .await?;
     super::labels::inherit(&cluster, old, new).await?;
     Ok(Json(json!({})))
+}
+
+async fn locate(
+    Target(id): Target<DriveId>,
+    cluster: Cluster,
+    Json(request): Json<LocateDrive>,
+) -> Reply<BayLed> {
+    let facts = cluster
+        .facts_with(Volumes::Sums, Sources::Processes)
+        .await?;
+    let topology = &facts.view.topology;
+    let Some((drive, enclosure)) = topology.drives.get(&id).zip(topology.enclosure_of(id)) else {
+        let text = format!("drive {id} is not part of the cluster; see `enfilade drive list`");
+        return Err(AdminError::not_found(text));
+    };
+    let name = facts.inventory.describe(drive);
+    let failed = |cause: &str| AdminError::conflict(format!("cannot locate {name}: {cause}"));
+    let bay = facts.inventory.device(drive).and_then(|it| it.bay.clone());
+    let bay = bay.ok_or_else(|| failed("its bay is unknown; look for its serial number"))?;
+    let (led, transport) = (
+        BayLed {
+            bay,
+            on: !request.off,
+        },
+        &cluster.admin.transport,
+    );
+    let host = AdminClient::peer(&enclosure.admin_address, transport, false);
+    let switched = host
+        .map_err(AdminError::internal)?
+        .post("local/locate", &led)
+        .await;
+    switched
+        .map(Json)
+        .map_err(|error| failed(&format!("{error:#}")))
+}
+
+async fn switch_led(Json(led): Json<BayLed>) -> Reply<BayLed> {
+    let BayLed { bay, on } = led.clone();
+    let switched = service::ask(&Request::Locate { bay, on }).await;
+    switched.map_err(|error| AdminError::conflict(format!("{error:#}")))?;
+    Ok(Json(led))
 }

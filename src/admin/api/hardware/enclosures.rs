@@ -29,10 +29,12 @@ pub(in crate::api) fn routes() -> Vec<Route> {
             .about("Drains one enclosure. It uses `force` and `undo`."),
         post("/enclosures/{id}/out", Write, out)
             .about("Marks an enclosure that is not up as out (`enclosure out`)."),
-        post("/enclosures/{id}/maintenance", Write, maintenance).about(
-            "Keeps an enclosure from being marked out (`enclosure maintenance`). It uses \
-             `for_seconds` or `undo`.",
-        ),
+        post("/enclosures/{id}/maintenance", Write, maintenance)
+            .about(
+                "Keeps an enclosure from being marked out (`enclosure maintenance`). It uses \
+             `for_seconds`, `force` and `undo`.",
+            )
+            .fails(409, "Stopping the enclosure would cause an outage."),
         post("/enclosures/{id}/remove", Write, remove)
             .about("Removes an empty enclosure (`enclosure remove`)."),
     ]
@@ -110,9 +112,13 @@ async fn maintenance(
             ));
         }
     };
-    cluster
-        .submit_with_timeout(RootCommand::Maintain { id, for_ms })
-        .await?;
+    if request.undo || request.force {
+        cluster
+            .submit_with_timeout(RootCommand::Maintain { id, for_ms })
+            .await?;
+    } else {
+        super::stops::maintain(&cluster, id, for_ms).await?;
+    }
     Ok(Json(MoveResponse::default()))
 }
 

@@ -8,4 +8,6 @@ pub(super) mod enclosures;
 pub(super) mod labels;
 pub(super) mod moves;
 pub(super) mod plans;
+pub(crate) mod predicted;
+pub(crate) mod stops;
 pub(super) mod volumes;

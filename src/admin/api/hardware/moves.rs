@@ -1,7 +1,7 @@
 //! The progress of shard moves, and the operations that control them.
 
 use enfilade_core::api::moves::{Reason, Stage, Subject};
-use enfilade_core::api::root::{RootCommand, RootView};
+use enfilade_core::api::root::RootCommand;
 use enfilade_placement::{DriveId, EnclosureId, VolumeState};
 
 use super::actions::drain_subjects;
@@ -103,7 +103,7 @@ fn moves(facts: &Facts) -> model::Moves {
     let drains: Vec<model::Drain> = moves.drains.iter().map(drain).collect();
     let (unplaced, awaited) = (blocked::unplaced(facts), blocked::awaited(&facts.view));
     model::Moves {
-        waiting_for: waiting_for(&facts.view, &drains, unplaced.as_ref()),
+        waiting_for: waiting_for(facts, &drains, unplaced.as_ref()),
         unplaced_cause: unplaced.map(|unplaced| unplaced.detail),
         missing_shards: facts.tally.health.missing_members,
         awaited_shards: facts.tally.shards_on(|drive| awaited.contains(&drive)),
@@ -125,13 +125,11 @@ fn moves(facts: &Facts) -> model::Moves {
 }
 
 /// The conditions that the remaining moves wait for, while none is being copied.
-fn waiting_for(
-    view: &RootView,
-    drains: &[model::Drain],
-    unplaced: Option<&Blocked>,
-) -> Vec<String> {
-    let moves = &view.moves;
-    let remaining = moves.backlog_bytes() > 0 || drains.iter().any(|drain| drain.shards > 0);
+fn waiting_for(facts: &Facts, drains: &[model::Drain], unplaced: Option<&Blocked>) -> Vec<String> {
+    let (view, moves) = (&facts.view, &facts.view.moves);
+    let remaining = moves.backlog_bytes() > 0
+        || facts.tally.health.missing_members > 0
+        || drains.iter().any(|drain| drain.shards > 0);
     if !remaining || moves.intents.iter().any(|one| one.stage == Stage::Make) {
         return Vec::new();
     }
@@ -156,8 +154,11 @@ fn waiting_for(
         };
         causes.push(cause.to_owned());
     }
-    if !blocked::awaited(view).is_disjoint(&moves.leaving(&view.topology)) {
+    let awaited = blocked::awaited(view);
+    if !awaited.is_disjoint(&moves.leaving(&view.topology)) {
         causes.push("draining drives that are unreachable".to_owned());
+    } else if facts.tally.shards_on(|drive| awaited.contains(&drive)) > 0 {
+        causes.push("absent drives to return or be written off".to_owned());
     }
     if causes.is_empty() {
         causes.push("the next plan".to_owned());

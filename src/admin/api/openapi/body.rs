@@ -76,6 +76,8 @@ bodies! {
     survey::SurveyPage, tier_audit::Audit, tier_audit::AuditRequest, tier_audit::RecoverRequest,
     tier_moves::TierMoveRequest, tiering::ChangeRules, tiering::FindObject, tiering::ObjectCopies,
     tiering::Rules, tiering::RulesChanged, tiering::SetAllowance, tiering::SetWatermarks,
+    model::events::EventList, model::service::BayLed, model::service::EnclosureList,
+    model::service::LocateDrive, model::service::StopVerdict,
     tiering::Watermarks, traffic::Traffic, KeyFile, Progress, RotateToken, SwitchTls,
 }
 

@@ -24,7 +24,7 @@ async fn only_a_current_token_of_this_cluster_passes_authentication() {
         (prolonged, "not issued by this cluster"),
         (issue(&foreign, u64::MAX).unwrap(), "fingerprint"),
     ] {
-        let error = format!("{:#}", redeem(&token).await.err().unwrap());
+        let error = format!("{:#}", redeem(&token, &[]).await.err().unwrap());
         assert!(error.contains(part), "{error}");
     }
     server.stop().await;

@@ -188,8 +188,8 @@ async fn the_described_permissions_are_enforced() {
         unusual.join(", "),
         "GET /directory, POST /explain, POST /nas/{name}/backup, POST /nas/{name}/changes, \
          POST /nas/{name}/detach, POST /objects/where, POST /plan/add, POST /plan/drain, \
-         POST /plan/fail, POST /plan/remove, GET /remotes, GET /remotes/{name}, POST /search, \
-         GET /token, POST /top/buckets, POST /top/users"
+         POST /plan/fail, POST /plan/remove, POST /plan/stop, GET /remotes, GET /remotes/{name}, \
+         POST /search, GET /token, POST /top/buckets, POST /top/users"
     );
     assert_eq!(
         for_peers.join(" "),

@@ -5,7 +5,7 @@ use crate::model::doctor::{FolderReport, HostReport};
 const GIB: u64 = 1 << 30;
 
 fn cluster(all: &[Observation]) -> Diagnosis {
-    super::cluster(all, [])
+    super::cluster(all, &[], &Status::default())
 }
 
 fn drive(path: &str, device: &str) -> FolderReport {

@@ -1,5 +1,7 @@
 //! The results of `enfilade doctor`, and the description of a host that they are based on.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -88,4 +90,6 @@ pub struct Examination {
     pub received_ms: u64,
     /// The same clock when the report was complete.
     pub replied_ms: u64,
+    /// The faults that a probe of each served drive found, by UUID.
+    pub drive_faults: BTreeMap<String, String>,
 }

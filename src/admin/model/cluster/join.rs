@@ -8,6 +8,8 @@ use enfilade_placement::{ChainId, EnclosureId};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use crate::model::{Drive, Enclosure};
+
 /// The enclosures of each chain, in cabling order.
 pub type ChainMembers = BTreeMap<ChainId, Vec<EnclosureId>>;
 
@@ -42,4 +44,12 @@ pub struct Admission {
     /// The replicas of the root group.
     pub metadata: Vec<MetaAddress>,
     pub chains: ChainMembers,
+    /// Empty from older releases, like the next field.
+    #[serde(default)]
+    pub enclosures: Vec<Enclosure>,
+    #[serde(default)]
+    pub drives: Vec<Drive>,
+    /// The addresses of the host that the cluster was asked to probe and cannot reach.
+    #[serde(default)]
+    pub unreachable: Vec<String>,
 }

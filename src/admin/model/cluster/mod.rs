@@ -2,6 +2,7 @@
 
 pub mod directory;
 pub mod doctor;
+pub mod events;
 pub mod inline;
 pub mod jobs;
 pub mod join;

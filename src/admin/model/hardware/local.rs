@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use enfilade_host::hardware::{Device, DeviceHealth};
 use enfilade_placement::DriveId;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -80,6 +81,9 @@ pub struct LocalReport {
     /// `None` unless it was requested, and from older releases.
     #[serde(default)]
     pub examination: Option<Examination>,
+    /// The configuration file of a node that is not supervised.
+    #[serde(default)]
+    pub config: Option<String>,
 }
 
 /// A drive that a process serves.
@@ -100,6 +104,10 @@ pub struct LocalDrive {
     /// The absolute path of the drive's folder; `None` if unknown, and from older releases.
     #[serde(default)]
     pub folder: Option<String>,
+    #[serde(default)]
+    pub hardware: Option<Device>,
+    #[serde(default)]
+    pub health: Option<DeviceHealth>,
 }
 
 /// The file system of a drive. Its identifiers are unique within one machine.

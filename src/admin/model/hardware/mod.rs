@@ -3,3 +3,4 @@
 pub mod classes;
 pub(super) mod local;
 pub(super) mod moves;
+pub mod service;

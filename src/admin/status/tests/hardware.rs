@@ -22,6 +22,8 @@ fn placed(used: u64, machine: impl Fn(u32) -> u32) -> Facts {
         let name = machine(id).to_string();
         inspection.machines.insert(EnclosureId::new(id), name);
         let local = LocalDrive {
+            hardware: None,
+            health: None,
             id: drive,
             enclosure: id,
             file_system: Some(FileSystem {
@@ -45,6 +47,7 @@ fn hosts_and_folders_are_listed_where_they_were_reported() {
     let hosts = &mut facts.inspection.hosts;
     hosts.insert(EnclosureId::new(1), "jbof-1".to_owned());
     facts.inspection.drives.remove(&drive(2).id);
+    facts.inventory = crate::hardware::Inventory::default().with(&facts.inspection);
     let enclosures = build(&facts, &[]).enclosures;
     let hosts = [0, 1].map(|index| enclosures[index].host.as_deref());
     assert_eq!(hosts, [Some("jbof-1"), None]);

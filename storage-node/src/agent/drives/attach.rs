@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use enfilade_core::api::error::MetadataError;
 use enfilade_core::api::root::{RootCommand, RootRefusal, RootReply, RootView};
-use enfilade_core::env;
 use enfilade_placement::{DriveState, Generation};
 use tokio::sync::watch;
 
+use super::DriveWorker;
+use crate::agent::Context;
 use crate::agent::verify::missing_logs::without_log;
-use crate::agent::{Context, DriveSpec};
 use crate::drive::Drive;
 use crate::drive::file::OpenError;
 use crate::drive::superblock::{self, Superblock, SuperblockError};
@@ -79,8 +79,9 @@ impl AttachError {
 /// Opens a drive, attaches it and serves it.
 pub(crate) async fn attach(
     context: &Context,
-    spec: &DriveSpec,
+    worker: &DriveWorker,
 ) -> Result<(Arc<Engine>, Generation), AttachError> {
+    let spec = &worker.spec;
     // The generation comes from the root group, so wait until it is reachable.
     let mut views = context.view.subscribe();
     views
@@ -93,8 +94,7 @@ pub(crate) async fn attach(
         (Err(OpenError::Gone { .. } | OpenError::Other { .. }), Some(place)) => open(Some(&place)),
         (opened, _) => opened,
     };
-    let opened = env::spawn_blocking(opened).await;
-    let (drive, superblock) = opened.map_err(|_| AttachError::Stopped)??;
+    let (drive, superblock) = worker.call(context, opened).await??;
     let identity = context.node.identity();
     if superblock.cluster != identity.cluster {
         return Err(AttachError::Foreign(format!(
@@ -112,10 +112,20 @@ pub(crate) async fn attach(
     let (host, id) = (context.node.host().clone(), spec.id);
     let capacity = spec.capacity.map(enfilade_placement::units::ByteSize::get);
     let held = Arc::clone(&drive);
-    let engine = env::spawn_blocking(move || Engine::open(&host, held, id, capacity));
-    let engine = engine.await.map_err(|_| AttachError::Stopped)??;
-    let generation = count(context, spec, &drive, superblock, &engine).await?;
-    suspect(&mut views, &engine, generation).await?;
+    let open = move || Engine::open(&host, held, id, capacity);
+    let engine = worker.call(context, open).await??;
+    let attached = async {
+        let generation = count(context, worker, &drive, superblock, &engine).await?;
+        suspect(&mut views, &engine, generation).await?;
+        Ok(generation)
+    };
+    let generation = match attached.await {
+        Ok(generation) => generation,
+        Err(error) => {
+            worker.call(context, move || drop((engine, drive))).await?;
+            return Err(error);
+        }
+    };
     context.node.serve(Arc::clone(&engine), generation);
     tracing::debug!(drive = %spec.id, %generation, "drive attached");
     Ok((engine, generation))
@@ -145,14 +155,19 @@ async fn suspect(
 /// Obtains the next attach generation from the root group and stores it in the superblock.
 async fn count(
     context: &Context,
-    spec: &DriveSpec,
+    worker: &DriveWorker,
     drive: &Arc<dyn Drive>,
     mut superblock: Superblock,
     engine: &Engine,
 ) -> Result<Generation, AttachError> {
-    let capacity = engine
-        .fill()
-        .map_err(|error| EngineOpenError::Failed(error.to_string()))?;
+    let spec = &worker.spec;
+    let store = async |mut superblock: Superblock| {
+        superblock.revision += 1;
+        let (drive, written) = (Arc::clone(drive), superblock.clone());
+        let store = move || superblock::store(drive.as_ref(), &written);
+        worker.call(context, store).await??;
+        Ok::<_, AttachError>(superblock)
+    };
     // Persist the request id first. The root group remembers which request it granted, so a crash
     // between its commit and our superblock write can be told apart from an attachment by another
     // node. An earlier copy of the drive does not have this id.
@@ -162,7 +177,7 @@ async fn count(
         None => {
             let request = context.request();
             superblock.pending = Some(request);
-            superblock = store(drive, superblock).await?;
+            superblock = store(superblock).await?;
             request
         }
     };
@@ -170,7 +185,7 @@ async fn count(
         drive: spec.id,
         enclosure: context.node.identity().enclosure,
         slot: spec.slot,
-        capacity: capacity.capacity,
+        capacity: engine.known_fill().capacity,
         generation: superblock.generation,
     };
     let outcome = context.metadata.root(request, command).await?;
@@ -178,7 +193,7 @@ async fn count(
     match outcome {
         Ok(RootReply::Attached(generation)) => {
             superblock.generation = generation;
-            store(drive, superblock).await?;
+            store(superblock).await?;
             Ok(generation)
         }
         Ok(other) => {
@@ -186,22 +201,11 @@ async fn count(
             Err(MetadataError::Undecodable(text).into())
         }
         Err(refusal) => {
-            store(drive, superblock).await?;
+            store(superblock).await?;
             Err(match refusal {
                 RootRefusal::StaleGeneration { .. } => AttachError::AttachedTwice(refusal),
                 refusal => AttachError::Refused(refusal),
             })
         }
     }
-}
-
-async fn store(
-    drive: &Arc<dyn Drive>,
-    mut superblock: Superblock,
-) -> Result<Superblock, AttachError> {
-    superblock.revision += 1;
-    let (drive, written) = (Arc::clone(drive), superblock.clone());
-    let store = env::spawn_blocking(move || superblock::store(drive.as_ref(), &written));
-    store.await.map_err(|_| AttachError::Stopped)??;
-    Ok(superblock)
 }

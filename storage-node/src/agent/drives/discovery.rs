@@ -12,8 +12,11 @@ use std::sync::Arc;
 use enfilade_core::env;
 use enfilade_placement::DriveId;
 use enfilade_placement::units::ByteSize;
+use futures::FutureExt as _;
+use futures::future::FusedFuture as _;
 use parking_lot::Mutex;
 use tokio::sync::watch;
+use tokio::task::JoinHandle;
 
 use crate::agent::workers::WorkerGroup;
 use crate::agent::{Context, DriveSpec};
@@ -42,7 +45,7 @@ struct DiscoveredDrive {
 /// interrupts the discovered drives nor gives one a second worker.
 pub(in crate::agent) struct Discovery {
     shelf: Option<Shelf>,
-    specs: Vec<DriveSpec>,
+    specs: Mutex<Vec<DriveSpec>>,
     /// Drives that have a worker.
     kept: Mutex<BTreeSet<DriveId>>,
     /// The workers of the discovered drives.
@@ -58,8 +61,16 @@ impl Discovery {
         Self {
             shelf,
             kept: Mutex::new(specs.iter().map(|spec| spec.id).collect()),
-            specs,
+            specs: Mutex::new(specs),
             workers: WorkerGroup::new(context),
+        }
+    }
+
+    /// Starts a worker for a drive that was added to the configuration.
+    pub(in crate::agent) fn add(&self, spec: DriveSpec) {
+        if self.kept.lock().insert(spec.id) {
+            self.specs.lock().push(spec.clone());
+            self.workers.spawn_drive(spec, watch::Sender::new(0));
         }
     }
 }
@@ -72,16 +83,15 @@ pub(in crate::agent) async fn scan(context: Arc<Context>, discovery: Arc<Discove
         kept,
         workers,
     } = &*discovery;
-    let mut doubtful = BTreeMap::new();
+    let (mut doubtful, mut looks) = (BTreeMap::new(), BTreeMap::new());
     loop {
-        let (on, of) = (shelf.clone(), specs.clone());
+        let specs = specs.lock().clone();
         let identity = context.node.identity();
         let ours = move |found: &DiscoveredDrive| {
             let superblock = &found.superblock;
             superblock.cluster == identity.cluster && superblock.incarnation <= identity.incarnation
         };
-        let found = env::spawn_blocking(move || look(on.as_ref(), &of));
-        let mut found = found.await.unwrap_or_default();
+        let mut found = look(&context, shelf.clone(), &specs, &mut looks).await;
         found.retain(ours);
         // A drive that is being moved can appear twice in one scan, so require two scans.
         let twins = twins(&found);
@@ -135,8 +145,21 @@ fn twins(found: &[DiscoveredDrive]) -> BTreeMap<DriveId, String> {
     several.map(text).collect()
 }
 
-fn look(shelf: Option<&Shelf>, specs: &[DriveSpec]) -> Vec<DiscoveredDrive> {
-    let shelved = shelf.map(|shelf| FileDrive::folders(&shelf.folder));
+/// A folder, and its slot if it is on the shelf.
+type Place = (PathBuf, Option<u32>);
+
+/// Reads the superblocks in all folders. A look that hangs stays in `looks`, so that it neither
+/// hides the other folders nor is repeated.
+async fn look(
+    context: &Context,
+    shelf: Option<Shelf>,
+    specs: &[DriveSpec],
+    looks: &mut BTreeMap<Place, JoinHandle<Option<DiscoveredDrive>>>,
+) -> Vec<DiscoveredDrive> {
+    let shelved = match shelf {
+        Some(shelf) => env::spawn_blocking(move || FileDrive::folders(&shelf.folder)).await,
+        None => Ok(Vec::new()),
+    };
     let shelved = (0..).zip(shelved.unwrap_or_default());
     let shelved = shelved.map(|(place, folder)| {
         let name = folder.file_name().and_then(|name| name.to_str());
@@ -144,16 +167,34 @@ fn look(shelf: Option<&Shelf>, specs: &[DriveSpec]) -> Vec<DiscoveredDrive> {
         (folder, Some(slot))
     });
     let configured = specs.iter().filter_map(|spec| spec.folder.clone());
-    let folders = shelved.chain(configured.map(|folder| (folder, None)));
-    let found = |(folder, shelved): (PathBuf, Option<u32>)| {
-        let superblock = FileDrive::look(&folder)?;
-        let about = std::fs::metadata(&folder).ok()?;
-        Some(DiscoveredDrive {
-            folder,
-            identity: (about.dev(), about.ino()),
-            superblock,
-            shelved,
-        })
-    };
-    folders.filter_map(found).collect()
+    for place in shelved.chain(configured.map(|folder| (folder, None))) {
+        let start = |place: &Place| {
+            let place = place.clone();
+            env::spawn_blocking(move || look_at(place))
+        };
+        looks.entry(place).or_insert_with_key(start);
+    }
+    let (host, mut found) = (context.node.host(), Vec::new());
+    let mut timeout = host.env.clock.sleep(host.settings.slow_latency).fuse();
+    for (place, mut look) in std::mem::take(looks) {
+        tokio::select! {
+            biased;
+            done = &mut look => found.extend(done.ok().flatten()),
+            () = async { if !timeout.is_terminated() { (&mut timeout).await } } => {
+                looks.insert(place, look);
+            }
+        }
+    }
+    found
+}
+
+fn look_at((folder, shelved): Place) -> Option<DiscoveredDrive> {
+    let superblock = FileDrive::look(&folder)?;
+    let about = std::fs::metadata(&folder).ok()?;
+    Some(DiscoveredDrive {
+        folder,
+        identity: (about.dev(), about.ino()),
+        superblock,
+        shelved,
+    })
 }

@@ -29,6 +29,30 @@ pub(crate) struct Sample {
     pub(crate) used: u64,
 }
 
+/// Measures how long a drive has not responded, in rounds of its monitor. The clock would also
+/// count a suspension of the whole machine, which is no fault of the drive.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct HangTimer {
+    /// How long no read has ended, while some are in flight.
+    pub(super) reads: Duration,
+    /// How long a write or a probe has been in flight.
+    pub(super) others: Duration,
+    read_progress: Option<u64>,
+}
+
+impl HangTimer {
+    /// Adds a round. `busy` is the age of the oldest write or probe by the clock.
+    pub(super) fn tick(&mut self, round: Duration, busy: Duration, reads: Option<u64>) -> Self {
+        let before = std::mem::replace(&mut self.read_progress, reads);
+        self.reads = match reads.is_some() && reads == before {
+            true => self.reads + round,
+            false => Duration::ZERO,
+        };
+        self.others = busy.min(self.others + round);
+        *self
+    }
+}
+
 /// The hysteresis state of one drive.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Health {
@@ -67,9 +91,12 @@ impl Health {
         if self.slow {
             let text = match sample.latency {
                 _ if sample.stuck >= settings.slow_latency => {
-                    format!("an I/O operation has been in flight for {:?}", sample.stuck)
+                    format!(
+                        "an I/O operation has been in flight for {} s",
+                        sample.stuck.as_secs()
+                    )
                 }
-                Some(latency) => format!("mean I/O latency is {latency:?}"),
+                Some(latency) => format!("mean I/O latency is {} ms", latency.as_millis()),
                 None => "I/O latency was high and has not stayed low for long enough".to_owned(),
             };
             return (DriveState::Slow, Some(text));
@@ -192,6 +219,21 @@ mod tests {
         }
         assert_eq!(state, DriveState::Slow);
         assert_eq!(drive.run(1000, None), DriveState::Slow);
+    }
+
+    /// PROTOCOLS 25.
+    #[test]
+    fn a_hang_is_timed_in_rounds_and_ends_with_any_progress() {
+        let (mut timer, second) = (HangTimer::default(), Duration::from_secs(1));
+        let mut tick = |busy: u32, reads| {
+            let hang = timer.tick(second, second * busy, reads);
+            (hang.others.as_secs(), hang.reads.as_secs())
+        };
+        assert_eq!(tick(3600, Some(4)), (1, 0));
+        assert_eq!(tick(3601, Some(4)), (2, 1));
+        assert_eq!(tick(0, Some(4)), (0, 2));
+        assert_eq!(tick(1, Some(5)), (1, 0));
+        assert_eq!([tick(0, None), tick(0, None)], [(0, 0); 2]);
     }
 
     /// PROTOCOLS 15.

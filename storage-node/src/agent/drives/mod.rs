@@ -6,19 +6,22 @@ pub(super) mod discovery;
 pub(super) mod health;
 pub(super) mod rejoin;
 
+use std::os::unix::fs::MetadataExt as _;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use enfilade_core::env;
-use enfilade_placement::{DriveState, Generation};
+use enfilade_placement::{DriveId, DriveState, Generation};
+use futures::future::join_all;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use self::attach::{AttachError, attach};
-use self::health::{Health, Sample};
+use self::health::{HangTimer, Health, Sample};
 use super::{Condition, Context, DriveSpec, workers};
+use crate::drive::reaper;
 use crate::engine::{Engine, Probe};
 
 /// Retry delay after a failed root group request.
@@ -27,6 +30,12 @@ const METADATA_PAUSE: Duration = Duration::from_millis(500);
 const LET_GO_PAUSE: Duration = Duration::from_millis(50);
 /// Timeout for flushing the index of a lost drive.
 const CLOSE_WAIT: Duration = Duration::from_secs(5);
+/// A drive that takes longer to open or to close counts as failing until it has done so, and the
+/// node starts without it.
+const CALL_WAIT: Duration = Duration::from_secs(15);
+/// A drive that hangs for this long has failed. It is twice the kernel's timeout for NVMe commands,
+/// after which a reset may still bring the drive back.
+const HANG_MAX: Duration = Duration::from_secs(60);
 /// The largest backoff factor for a drive that keeps failing.
 const BACKOFF_MAX: u32 = 64;
 /// Every nth probe of an idle drive also writes: once a minute by default.
@@ -91,9 +100,47 @@ impl DriveWorker {
         {
             return Ok((engine, generation));
         }
-        let (engine, generation) = attach(context, &self.spec).await?;
+        let (engine, generation) = attach(context, self).await?;
         *self.attachment.lock() = Some((Arc::downgrade(&engine), generation));
         Ok((engine, generation))
+    }
+
+    /// Runs a step of opening or closing the drive on a blocking thread, however long it takes.
+    async fn call<T: Send + 'static>(
+        &self,
+        context: &Context,
+        step: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, AttachError> {
+        let (id, host) = (self.spec.id, context.node.host());
+        let (folder, device) = (
+            context.place(id).or(self.spec.folder.clone()),
+            Arc::new(OnceLock::new()),
+        );
+        let found = Arc::clone(&device);
+        let call = env::spawn_blocking(move || {
+            found.get_or_init(|| Some(folder?.metadata().ok()?.dev()));
+            step()
+        });
+        let report = async {
+            host.env.clock.sleep(host.settings.slow_latency).await;
+            reaper::set_hung(id, device.get().copied().flatten());
+            host.env
+                .clock
+                .sleep(CALL_WAIT.saturating_sub(host.settings.slow_latency))
+                .await;
+            let reason = "the drive hangs, or is still reading its logs".to_owned();
+            tracing::error!(drive = %id, reason, "cannot serve a drive yet");
+            context.set_lost(id, DriveState::Failing, reason, false);
+            self.mark_tried();
+            std::future::pending().await
+        };
+        let done = tokio::select! {
+            biased;
+            done = call => done,
+            never = report => never,
+        };
+        reaper::set_hung(id, None);
+        done.map_err(|_| AttachError::Stopped)
     }
 
     fn mark_tried(&self) {
@@ -125,8 +172,9 @@ pub(super) async fn keep(context: Arc<Context>, worker: Arc<DriveWorker>) {
                     DetachReason::Stopped => return,
                     DetachReason::Failed => {
                         let pause = backoff.next(served, settings.reopen_interval);
-                        if !context.pause(pause).await {
-                            return;
+                        tokio::select! {
+                            goes_on = context.pause(pause) => if !goes_on { return },
+                            () = await_absence(&context, &engine) => {}
                         }
                         context.node.withdraw(spec.id);
                         Duration::ZERO
@@ -139,7 +187,7 @@ pub(super) async fn keep(context: Arc<Context>, worker: Arc<DriveWorker>) {
                         settings.rescan_interval
                     }
                 };
-                if !let_go(&context, engine).await {
+                if !let_go(&context, &worker, engine).await {
                     return;
                 }
                 pause
@@ -197,20 +245,39 @@ async fn close(context: &Context, engine: &Arc<Engine>) {
         closed = engine.close() => if let Err(error) = closed {
             tracing::info!(drive = %engine.id(), %error, "failed to close drive cleanly");
         },
-        () = context.node.host().env.clock.sleep(CLOSE_WAIT) => {}
+        () = context.node.host().env.clock.sleep(CLOSE_WAIT) => {
+            reaper::set_hung(engine.id(), engine.device());
+            engine.abandon("the drive was lost, and does not respond".to_owned());
+        }
     }
 }
 
 /// Waits until the last request releases the engine, which unlocks the drive. Returns `false` if
 /// the agent is stopping.
-async fn let_go(context: &Context, engine: Arc<Engine>) -> bool {
+async fn let_go(context: &Context, worker: &DriveWorker, engine: Arc<Engine>) -> bool {
     engine.leave();
     while Arc::strong_count(&engine) > 1 {
         if !context.pause(LET_GO_PAUSE).await {
             return false;
         }
     }
-    true
+    // Closing the index waits for the drive.
+    let closed = worker.call(context, move || drop(engine));
+    context.unless_stopped(async { drop(closed.await) }).await;
+    !context.stop.is_cancelled()
+}
+
+/// Returns when a failed drive has left its folder. Its device cannot be mounted again while this
+/// process holds the dead file system.
+async fn await_absence(context: &Context, engine: &Arc<Engine>) {
+    let host = context.node.host();
+    loop {
+        host.env.clock.sleep(host.settings.rescan_interval).await;
+        let engine = Arc::clone(engine);
+        if let Ok(Some(_)) = env::spawn_blocking(move || engine.absence()).await {
+            return;
+        }
+    }
 }
 
 /// Runs the per-drive workers and monitors the drive until it leaves service.
@@ -230,7 +297,7 @@ async fn serve(
 
 /// The condition of a newly attached drive.
 fn condition(engine: &Engine) -> Condition {
-    let fill = engine.fill().unwrap_or_default();
+    let fill = engine.known_fill();
     Condition {
         state: DriveState::Healthy,
         reason: None,
@@ -251,6 +318,7 @@ async fn follow(context: &Context, engine: &Arc<Engine>, generation: Generation)
     let mut health = Health::default();
     let (mut probing, mut probed) = (None::<PendingProbe>, context.now());
     let (mut probes, mut errors) = (0u32, 0);
+    let (mut timer, mut measuring) = (HangTimer::default(), None::<JoinHandle<_>>);
     loop {
         if let Some(reason) = engine.failure() {
             let reason = reason.to_owned();
@@ -272,13 +340,19 @@ async fn follow(context: &Context, engine: &Arc<Engine>, generation: Generation)
             probed = now;
             continue;
         }
-        let fill = engine.fill().unwrap_or_default();
-        let latency = engine.latency();
-        let hangs = probing.as_ref().map(|probing| now - probing.begun);
+        if measuring.as_ref().is_none_or(JoinHandle::is_finished) {
+            let engine = Arc::clone(engine);
+            measuring = Some(env::spawn_blocking(move || engine.fill()));
+        }
+        let (fill, latency) = (engine.known_fill(), engine.latency());
+        let probe = probing
+            .as_ref()
+            .map_or(Duration::ZERO, |probing| now - probing.begun);
+        let stuck = watch_hang(engine, &mut timer, engine.stuck_for().max(probe));
         let sample = Sample {
             now,
             latency,
-            stuck: engine.stuck_for().max(hangs.unwrap_or_default()),
+            stuck,
             capacity: fill.capacity,
             used: fill.used,
         };
@@ -311,21 +385,35 @@ async fn follow(context: &Context, engine: &Arc<Engine>, generation: Generation)
     }
 }
 
+/// Acts on a drive that does not respond, and returns for how long it has not. `busy` is the age of
+/// its oldest write or probe.
+fn watch_hang(engine: &Engine, timer: &mut HangTimer, busy: Duration) -> Duration {
+    let settings = &engine.host().settings;
+    let hang = timer.tick(settings.heartbeat, busy, engine.read_progress());
+    let stuck = busy.max(hang.reads);
+    let device = engine.device().filter(|_| stuck >= settings.slow_latency);
+    reaper::set_hung(engine.id(), device);
+    engine.set_reads_hang(hang.reads >= settings.read_deadline);
+    if hang.reads.max(hang.others) >= HANG_MAX {
+        let seconds = HANG_MAX.as_secs();
+        engine.abandon(format!("the drive has not responded for {seconds} s"));
+    }
+    stuck
+}
+
 /// Checkpoints the indexes periodically, to bound the log scan after a crash.
 pub(super) async fn checkpoint(context: Arc<Context>) {
     while context
         .pause(context.node.host().settings.checkpoint_interval)
         .await
     {
-        for drive in context.drives() {
-            let Some(engine) = context.engine(drive) else {
-                continue;
-            };
-            let kept = env::spawn_blocking(move || engine.checkpoint()).await;
-            if let Ok(Err(error)) = kept {
+        let flush = async |(drive, engine): (DriveId, Arc<Engine>)| {
+            if let Err(error) = engine.blocking(Engine::checkpoint).await {
                 tracing::warn!(%drive, %error, "failed to checkpoint the drive index");
             }
-        }
+        };
+        let flushed = join_all(context.engines().into_iter().map(flush));
+        context.unless_stopped(async { drop(flushed.await) }).await;
     }
 }
 

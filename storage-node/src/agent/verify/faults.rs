@@ -245,7 +245,8 @@ async fn rows(context: &Context) -> Option<(BTreeSet<LedgerRow>, bool)> {
     let mut found: BTreeMap<(DriveId, ShardKey), Vec<LedgerRange>> = BTreeMap::new();
     let aside = context.ledger.aside().blobs.clone();
     for engine in context.engines().into_values() {
-        let Ok(faults) = engine.faults(FRAGMENTS_PER_SHARD + 1) else {
+        let faults = engine.blocking(|engine| engine.faults(FRAGMENTS_PER_SHARD + 1));
+        let Ok(faults) = faults.await else {
             continue;
         };
         for Fault { key, fragment } in faults {

@@ -4,7 +4,6 @@
 //! Prefetched data may predate a later write: readers must verify checksums and read again on a
 //! mismatch.
 
-use std::fs::File;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -12,6 +11,7 @@ use parking_lot::Mutex;
 
 use crate::drive::ReadGuard;
 use crate::drive::direct::DIRECT_ALIGN;
+use crate::drive::handle::FileHandle;
 use crate::drive::ring::{self, PendingRead};
 
 /// Process-wide limit on unclaimed prefetches.
@@ -79,7 +79,7 @@ pub(super) fn take(
 }
 
 /// Starts prefetching a range, rounded to whole blocks, if it is small enough and a slot is free.
-pub(super) fn begin(file: FileKey, direct: &Arc<File>, offset: u64, len: u64) {
+pub(super) fn begin(file: FileKey, direct: &Arc<FileHandle>, offset: u64, len: u64) {
     let start = offset / DIRECT_ALIGN * DIRECT_ALIGN;
     let end = offset.saturating_add(len).next_multiple_of(DIRECT_ALIGN);
     let Ok(len @ ..=NEXT_BYTES_MAX) = usize::try_from(end - start) else {

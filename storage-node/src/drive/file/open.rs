@@ -10,6 +10,7 @@ use bytes::Bytes;
 
 use super::next::{self, FileKey};
 use crate::drive::direct::{self, DIRECT_ALIGN};
+use crate::drive::handle::FileHandle;
 use crate::drive::ring::{self, Outcome, PendingRead};
 use crate::drive::{DriveError, DriveFile, QueuedRead, ReadGuard, ReadMode, Result, sys};
 use crate::pool::{BLOCK, Buffer};
@@ -37,9 +38,9 @@ const PAST_BYTES_MIN: usize = 256 * 1024;
 /// A file of a drive.
 pub(super) struct OpenFile {
     key: FileKey,
-    file: Arc<File>,
+    file: Arc<FileHandle>,
     /// The same file opened with `O_DIRECT`, if supported.
-    direct: Option<Arc<File>>,
+    direct: Option<Arc<FileHandle>>,
     /// Set once the file has rejected a direct read.
     refuses: Arc<AtomicBool>,
     /// Where the last large read ended.
@@ -49,11 +50,16 @@ pub(super) struct OpenFile {
 }
 
 impl OpenFile {
-    pub(super) fn new(file: File, direct: Option<File>) -> Self {
+    /// Each descriptor holds a shared lock, which the kernel keeps until its last write has ended,
+    /// even if the process was killed (PROTOCOLS 26).
+    pub(super) fn new(file: Arc<FileHandle>, direct: Option<Arc<FileHandle>>) -> Self {
+        for file in direct.iter().chain([&file]) {
+            let _ = file.try_lock_shared();
+        }
         Self {
             key: FileKey::new(),
-            file: Arc::new(file),
-            direct: direct.map(Arc::new),
+            file,
+            direct,
             refuses: Arc::default(),
             read: AtomicU64::new(0),
             streak: AtomicU64::new(0),
@@ -122,7 +128,7 @@ impl OpenFile {
     }
 
     /// Returns the direct I/O handle if `way` asks for it and the file supports it.
-    fn past(&self, way: ReadMode) -> Option<&Arc<File>> {
+    fn past(&self, way: ReadMode) -> Option<&Arc<FileHandle>> {
         let suits = way == ReadMode::Past && !self.refuses.load(Ordering::Relaxed);
         self.direct.as_ref().filter(|_| suits)
     }
@@ -130,7 +136,7 @@ impl OpenFile {
     /// Starts a direct read, and prefetches the next range if access is sequential.
     fn read_past(
         &self,
-        direct: &Arc<File>,
+        direct: &Arc<FileHandle>,
         (offset, len): (u64, usize),
         hold: &ReadGuard,
     ) -> Option<PendingRead> {
@@ -161,7 +167,7 @@ impl OpenFile {
         let direct = self.direct.as_ref()?;
         let len: u64 = slices.iter().map(|slice| slice.len() as u64).sum();
         let whole = [offset, len].iter().all(|n| n.is_multiple_of(DIRECT_ALIGN));
-        (whole && len >= DIRECT_BYTES_MIN).then_some(direct.as_ref())
+        (whole && len >= DIRECT_BYTES_MIN).then_some(&***direct)
     }
 }
 
@@ -194,10 +200,6 @@ impl DriveFile for OpenFile {
     fn read_vec(&self, offset: u64, len: usize) -> Result<Vec<u8>> {
         self.read_ahead(offset, len);
         sys::read_vec(&self.file, offset, len).map_err(DriveError::of_read)
-    }
-
-    fn read_held(&self, offset: u64, len: usize) -> Option<Vec<u8>> {
-        sys::read_held(&self.file, offset, len)
     }
 
     fn read_bytes(&self, offset: u64, len: usize) -> Result<Bytes> {
@@ -286,6 +288,9 @@ impl DriveFile for OpenFile {
 
 impl Drop for OpenFile {
     fn drop(&mut self) {
+        for file in self.direct.iter().chain([&self.file]) {
+            let _ = file.unlock();
+        }
         if *self.read.get_mut() > 0 {
             next::forget(self.key);
         }
@@ -299,7 +304,7 @@ mod tests {
     #[test]
     fn only_a_long_sequence_of_reads_is_prefetched() {
         const LEN: u64 = 512 * 1024;
-        let file = OpenFile::new(tempfile::tempfile().unwrap(), None);
+        let file = OpenFile::new(FileHandle::new(tempfile::tempfile().unwrap(), false), None);
         let prefetches = |start: u64, reads: u64| {
             let prefetches = |number: &u64| {
                 let offset = start + number * LEN;

@@ -259,3 +259,17 @@ async fn reads_that_are_queued_give_what_is_in_the_file() {
         assert_eq!(beyond.await, None);
     }
 }
+
+/// PROTOCOLS 26.
+#[test]
+fn a_drive_stays_locked_while_its_former_holder_can_write_to_a_log() {
+    let folder = tempfile::tempdir().unwrap();
+    let drive = FileDrive::format(folder.path(), &block(5)).unwrap();
+    drive.create_folder("shards").unwrap();
+    let log = drive.open("shards/log", Open::New).unwrap();
+    drop(drive);
+    let refused = FileDrive::open_any(folder.path());
+    assert!(matches!(refused, Err(OpenError::Locked(_))), "{refused:?}");
+    drop(log);
+    FileDrive::open_any(folder.path()).unwrap();
+}

@@ -36,6 +36,9 @@ pub(super) struct State {
     former: Vec<Vec<u8>>,
     random: StdRng,
     pub(super) mirror: Option<Mirror>,
+    /// The thread whose calls are recorded.
+    pub(super) watched: Option<std::thread::ThreadId>,
+    pub(super) watched_calls: Vec<String>,
 }
 
 #[derive(Clone)]
@@ -68,6 +71,8 @@ impl State {
             former: Vec::new(),
             random: StdRng::seed_from_u64(0),
             mirror: None,
+            watched: None,
+            watched_calls: Vec::new(),
         }
     }
 

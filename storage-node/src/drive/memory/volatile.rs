@@ -41,6 +41,7 @@ impl MemoryDrive {
             state: Arc::new(Mutex::new(state)),
             file_system: FileSystemId(0),
             life: 0,
+            hangs: Arc::default(),
         })
     }
 

@@ -16,11 +16,11 @@ fn bytes() -> Vec<u8> {
         .collect()
 }
 
-fn file() -> Arc<File> {
+fn file() -> Arc<FileHandle> {
     let mut file = tempfile::tempfile().unwrap();
     file.write_all(&bytes()).unwrap();
     file.sync_all().unwrap();
-    Arc::new(file)
+    FileHandle::new(file, true)
 }
 
 fn runtime() -> Runtime {
@@ -37,7 +37,7 @@ fn hold() -> (ReadGuard, Weak<dyn Any + Send + Sync>) {
     (hold, weak)
 }
 
-async fn got(file: &Arc<File>, offset: usize, len: usize) -> Vec<u8> {
+async fn got(file: &Arc<FileHandle>, offset: usize, len: usize) -> Vec<u8> {
     let reading = read(file, (offset as u64, len), 0..len, &hold().0).unwrap();
     match reading.await {
         Outcome::Read(bytes) => bytes.to_vec(),
@@ -89,7 +89,7 @@ fn a_caller_that_goes_away_leaves_its_hold_until_the_kernel_is_done() {
     }
     // Nobody writes to the pipe yet, so that the read stays with the kernel.
     let (reader, mut writer) = io::pipe().unwrap();
-    let pipe = Arc::new(File::from(std::os::fd::OwnedFd::from(reader)));
+    let pipe = FileHandle::new(std::os::fd::OwnedFd::from(reader).into(), true);
     let (hold, weak) = hold();
     runtime().block_on(async {
         let reading = read(&pipe, (u64::MAX, 4096), 0..4096, &hold).unwrap();
@@ -113,7 +113,7 @@ fn when_a_runtime_ends_another_one_watches() {
     let (file, bytes) = (file(), bytes());
     let (first, second) = (runtime(), runtime());
     let (reader, mut writer) = io::pipe().unwrap();
-    let pipe = Arc::new(File::from(std::os::fd::OwnedFd::from(reader)));
+    let pipe = FileHandle::new(std::os::fd::OwnedFd::from(reader).into(), true);
     // The ring of this thread, which the first runtime watches.
     let mut waiting = None;
     first.block_on(async {
@@ -142,7 +142,7 @@ fn a_thread_waits_for_its_only_read_and_goes_on_when_that_takes_long() {
     // Several times: who watched the ring has left it by then.
     for round in 0..5 {
         let (reader, mut writer) = io::pipe().unwrap();
-        let pipe = Arc::new(File::from(std::os::fd::OwnedFd::from(reader)));
+        let pipe = FileHandle::new(std::os::fd::OwnedFd::from(reader).into(), true);
         let file = Arc::clone(&file);
         let (began, begun) = tokio::sync::oneshot::channel();
         let reader = runtime.spawn(async move {

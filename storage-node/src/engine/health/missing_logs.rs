@@ -224,11 +224,9 @@ impl Engine {
                 return Ok(());
             }
             log.row.doubtful = false;
-            engine.told(
-                engine
-                    .rows()
-                    .put_shard(key.log(log.row.incarnation), &log.row),
-            )
+            let row = log.row.clone();
+            drop(log);
+            engine.told(engine.rows().put_shard(key.log(row.incarnation), &row))
         })
         .await
     }

@@ -1,6 +1,7 @@
 //! Health probes, which check even an idle drive for presence, identity and working I/O.
 
 use std::io::IoSlice;
+use std::sync::Arc;
 
 use enfilade_placement::ClusterId;
 
@@ -74,6 +75,24 @@ impl Engine {
         Probe::There
     }
 
+    /// Probes the drive with a write, and returns why it is not working, if so. Does not return
+    /// while the drive hangs.
+    pub async fn fault(self: &Arc<Self>, cluster: ClusterId) -> Option<String> {
+        match self
+            .blocking(move |engine| Ok(engine.probe(cluster, true)))
+            .await
+        {
+            Ok(Probe::There) => self.failure().map(str::to_owned),
+            Ok(Probe::Gone(reason) | Probe::Foreign(reason)) => Some(reason),
+            Err(error) => Some(error.to_string()),
+        }
+    }
+
+    /// Why the drive is no longer at its path, if so. Blocks.
+    pub(crate) fn absence(&self) -> Option<String> {
+        self.drive.absence()
+    }
+
     /// Wraps a log so that unreadable blocks read as zeros, fail their checksums and are recorded
     /// as corrupt (PROTOCOLS 22). From [`READ_ERRORS_MAX`] errors on, the drive is failing and
     /// errors are returned instead, because the data may still be intact.
@@ -90,7 +109,12 @@ impl Engine {
 
     fn write_probe(&self) -> Result<(), DriveError> {
         let file = match self.drive.open(NAME, Open::Existing) {
-            Err(DriveError::NotFound(_)) => self.drive.open(NAME, Open::New)?,
+            Err(DriveError::NotFound(_)) => self.drive.open(NAME, Open::New),
+            opened => opened,
+        };
+        let file = match file {
+            // Another probe has just created it.
+            Err(DriveError::Exists(_)) => return Ok(()),
             opened => opened?,
         };
         file.write_at(0, &[IoSlice::new(&[0; LEN])])?;

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use parking_lot::Mutex;
 use rocksdb::{
     BlockBasedOptions, Cache, DB, Direction, ErrorKind, IteratorMode, LogLevel, Options,
     ReadOptions, ReadTier, WriteBatch, WriteBufferManager, WriteOptions,
@@ -35,6 +36,34 @@ impl IndexMemory {
 pub(crate) struct RocksIndex {
     db: DB,
     unlogged: WriteOptions,
+    _threads: BackgroundThreads,
+}
+
+/// The number of open indexes, and the most that there have been.
+static OPEN: Mutex<(i32, i32)> = Mutex::new((0, 0));
+
+/// An index's share of RocksDB's threads for flushes and compactions. All databases of a process
+/// use the same pools, the metadata's too, and those of a hung drive never return theirs.
+struct BackgroundThreads;
+
+impl BackgroundThreads {
+    fn add() -> Result<Self, rocksdb::Error> {
+        let (mut pools, (open, most)) = (rocksdb::Env::new()?, &mut *OPEN.lock());
+        *open += 1;
+        if open > most {
+            *most = *open;
+            // An index runs one flush and one deletion of files at a time, and one compaction.
+            pools.set_high_priority_background_threads(2 * *most + 1);
+            pools.set_low_priority_background_threads(*most + 1);
+        }
+        Ok(Self)
+    }
+}
+
+impl Drop for BackgroundThreads {
+    fn drop(&mut self) {
+        OPEN.lock().0 -= 1;
+    }
 }
 
 impl RocksIndex {
@@ -72,11 +101,18 @@ impl RocksIndex {
         options.set_log_level(LogLevel::Warn);
         options.set_stats_dump_period_sec(0);
         options.set_max_file_opening_threads(1);
+        // Otherwise a reader may be the one to delete obsolete files.
+        options.set_avoid_unnecessary_blocking_io(true);
+        let threads = BackgroundThreads::add()?;
         let db = DB::open(&options, folder)?;
         let mut unlogged = WriteOptions::default();
         // The shard logs serve as the WAL. A crash costs a scan from the last flush.
         unlogged.disable_wal(true);
-        Ok(Self { db, unlogged })
+        Ok(Self {
+            db,
+            unlogged,
+            _threads: threads,
+        })
     }
 
     /// Deletes the index files.

@@ -142,9 +142,8 @@ impl Fetch {
             .collect()
     }
 
-    /// Like [`Fetch::read`], for small reads that are entirely in the page cache.
+    /// Like [`Fetch::read`], for small reads that the file has in memory.
     pub(super) fn read_held(&self, file: &dyn DriveFile) -> Option<RangeResults> {
-        // Even a failed attempt would pull the range into the page cache.
         let past = self.way() == ReadMode::Past && self.bytes() > 0;
         if past || self.bytes() > HELD_BYTES_MAX {
             return None;

@@ -52,7 +52,7 @@ async fn put(
 
 async fn compact_what_pays(engine: &Arc<Engine>) -> u32 {
     let mut compacted = 0;
-    while let Some(key) = engine.wasteful(|_| false, |_| false).unwrap() {
+    while let Some(key) = engine.wasteful(|_| false, |_| false).await.unwrap() {
         engine.compact(key).await.unwrap();
         compacted += 1;
     }
@@ -392,7 +392,7 @@ async fn compaction_of_a_full_drive_ends_and_frees_a_twentieth_of_what_it_copies
         let (rig, held) = full_device(logs, len).await;
         delete_singly(&rig, logs, &held[..held.len() / 3]).await;
         let mut compacted = std::collections::BTreeSet::new();
-        while let Some(key) = rig.engine.wasteful(|_| false, |_| true).unwrap() {
+        while let Some(key) = rig.engine.wasteful(|_| false, |_| true).await.unwrap() {
             let CompactionStats { before, after } = rig.engine.compact(key).await.unwrap();
             assert!(before * 20 >= after * 21, "{before} to {after}");
             assert!(compacted.insert(key), "{key:?} was compacted again");

@@ -189,6 +189,7 @@ pub(super) fn command(
         RootCommand::EndRetention => restore::end_retention(state),
         RootCommand::ForgetRecovery => restore::forget(state),
         RootCommand::SetChain { id, closed } => set_chain::apply(state, *id, *closed),
+        RootCommand::OrderChain { id, enclosures } => set_chain::order(state, *id, enclosures),
         RootCommand::EditDocuments { edits, expected } => {
             edit_documents::apply(state, edits, *expected)
         }

@@ -207,6 +207,8 @@ fn moves() -> impl Strategy<Value = RootCommand> {
         1 => any::<bool>().prop_map(RootCommand::PauseMoves),
         1 => ((1u32..4).prop_map(ChainId::new), any::<bool>())
             .prop_map(|(id, closed)| RootCommand::SetChain { id, closed }),
+        1 => ((1u32..4).prop_map(ChainId::new), vec((1u32..8).prop_map(EnclosureId::new), 0..4))
+            .prop_map(|(id, enclosures)| RootCommand::OrderChain { id, enclosures }),
         1 => subject.clone().prop_map(RootCommand::Remove),
         1 => (1u32..8, 0u64..2).prop_map(|(id, for_ms)| {
             let id = EnclosureId::new(id);

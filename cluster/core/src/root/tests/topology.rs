@@ -266,3 +266,32 @@ fn what_was_given_up_is_in_doubt_until_it_is_reconciled() {
     root.attach(1, 1, 2).unwrap();
     assert_eq!(state_of(&root, drive), DriveState::Healthy);
 }
+
+#[test]
+fn a_chain_is_reordered_only_as_a_whole() {
+    let mut root = Root::new();
+    for _ in 0..3 {
+        root.join(None).unwrap();
+    }
+    let mut order = |id: u32, enclosures: &[u32]| {
+        let id = ChainId::new(id);
+        let enclosures = enclosures.iter().copied().map(EnclosureId::new).collect();
+        let done = root.command(RootCommand::OrderChain { id, enclosures });
+        let topology = root.view().topology;
+        let places = topology.enclosures.values();
+        let places: Vec<_> = places.map(|one| (one.chain.get(), one.position)).collect();
+        done.map(|_| (places, topology.chains.len())).ok()
+    };
+    assert_eq!(
+        order(1, &[3, 1, 2]),
+        Some((vec![(1, 1), (1, 2), (1, 0)], 1))
+    );
+    for wrong in [&[][..], &[1, 2], &[1, 2, 3, 3], &[1, 2, 3, 4]] {
+        assert_eq!(order(1, wrong), None, "{wrong:?}");
+    }
+    assert_eq!(order(2, &[2]), Some((vec![(1, 1), (2, 0), (1, 0)], 2)));
+    assert_eq!(
+        order(2, &[1, 2, 3]),
+        Some((vec![(2, 0), (2, 1), (2, 2)], 1))
+    );
+}

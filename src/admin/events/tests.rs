@@ -1,0 +1,102 @@
+//! Deriving, storing and merging events.
+
+use enfilade_core::api::root::RootView;
+use enfilade_placement::{DriveState, EnclosureState, sample};
+
+use super::*;
+
+const ALL: EventQuery = EventQuery {
+    since_ms: 0,
+    limit: usize::MAX,
+};
+
+fn event(time_ms: u64, message: &str) -> Event {
+    Event {
+        time_ms,
+        severity: Info,
+        subject: String::new(),
+        message: message.to_owned(),
+    }
+}
+
+#[test]
+fn only_changes_are_events() {
+    let snapshot = |change: fn(&mut RootView)| {
+        let mut view = RootView {
+            topology: sample::topology(&[&[2]]),
+            ..RootView::default()
+        };
+        change(&mut view);
+        let reasons = view
+            .topology
+            .drives
+            .keys()
+            .map(|id| (*id, "why".to_owned()));
+        Snapshot {
+            reasons: reasons.collect(),
+            view: Arc::new(view),
+            ..Snapshot::default()
+        }
+    };
+    let well = snapshot(|view| view.revision = 9);
+    let sick = snapshot(|view| {
+        view.topology.drives.values_mut().next().unwrap().state = DriveState::Failing;
+        view.topology.enclosures.values_mut().last().unwrap().state = EnclosureState::Down;
+    });
+    let smaller = snapshot(|view| _ = view.topology.drives.pop_first());
+    let ends = |new: &Snapshot, old: &Snapshot, ends: &[&str]| {
+        let events = new.changes(old, 1);
+        let has = |end: &&str| events.iter().any(|event| event.message.ends_with(end));
+        assert!(
+            events.len() == ends.len() && ends.iter().all(has),
+            "{events:?}"
+        );
+    };
+    ends(&well, &snapshot(|_| {}), &[]);
+    ends(&sick, &well, &["is down", "is failing: why"]);
+    ends(&well, &sick, &["is up again", "is healthy again"]);
+    ends(&smaller, &sick, &["is up again", "was removed"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_history_is_bounded_and_survives_a_crash() {
+    let folder = tempfile::tempdir().unwrap();
+    let open = async || {
+        let log = EventLog::default();
+        log.open(folder.path(), None, "here").await;
+        let started = log.read(ALL).await.pop().unwrap();
+        (log, started.severity)
+    };
+    let (log, _) = open().await;
+    log.close().await;
+    assert_eq!(open().await.1, Info);
+    let mut file = OpenOptions::new()
+        .append(true)
+        .open(folder.path().join(FILES[1]));
+    file.as_mut()
+        .unwrap()
+        .write_all(b"\n{\"time_ms\":")
+        .unwrap();
+    assert_eq!(open().await.1, Warning);
+    assert_eq!(log.read(ALL).await.len(), 4);
+    let long = "x".repeat(1 << 20);
+    for time_ms in 0..7 {
+        log.append(vec![event(time_ms, &long)]).await;
+    }
+    let times = async |query| Vec::from_iter(log.read(query).await.iter().map(|it| it.time_ms));
+    assert_eq!(times(ALL).await, [4, 5, 6]);
+    assert_eq!(times(EventQuery { limit: 1, ..ALL }).await, [6]);
+    assert_eq!(times(EventQuery { since_ms: 5, ..ALL }).await, [5, 6]);
+}
+
+#[test]
+fn what_several_processes_saw_appears_as_often_as_it_happened() {
+    let first = vec![event(0, "a: 1 s"), event(2000, "b"), event(4000, "a")];
+    let second = vec![event(500, "a: 2 s"), event(4500, "a"), event(60_000, "b")];
+    let times = |limit| {
+        let merged = merge(vec![first.clone(), second.clone()], limit);
+        Vec::from_iter(merged.iter().map(|event| event.time_ms))
+    };
+    assert_eq!(times(9), [0, 2000, 4000, 60_000]);
+    assert_eq!(times(1), [60_000]);
+}

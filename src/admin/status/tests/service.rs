@@ -1,0 +1,116 @@
+//! What a technician is told about drives, and about stopping enclosures.
+
+use enfilade_host::hardware::Device;
+
+use super::*;
+use crate::api::hardware::stops;
+use crate::doctor::judge;
+use crate::hardware::tests::documents;
+use crate::model::doctor::Severity;
+
+/// The facts with a serial number for each drive, and these warning bits on the first.
+fn with_devices(bits: u8) -> Facts {
+    let mut facts = facts();
+    let device = |drive: &Drive| {
+        let (serial, bay) = (format!("S{}", drive.enclosure), "7".to_owned());
+        let device = Device {
+            serial: Some(serial),
+            bay: Some(bay),
+            ..Device::default()
+        };
+        (device, if drive.id == DriveId::new(1) { bits } else { 0 })
+    };
+    facts.inventory = Inventory::new(&documents(&facts.view.topology, device));
+    facts
+}
+
+/// The problems that make `doctor` fail.
+fn failures(facts: &Facts) -> Vec<String> {
+    let facts = with_volume(facts, &[]);
+    let (drives, status) = (drives::list(&facts, &[]), build(&facts, &[]));
+    let findings = judge::cluster(&[], &drives, &status).findings.into_iter();
+    let failures = findings.filter(|one| one.severity == Severity::Failure);
+    failures
+        .map(|one| format!("{}: {}", one.subjects[0], one.problem))
+        .collect()
+}
+
+#[test]
+fn every_fault_of_a_drive_fails_both_checks_and_names_its_bay() {
+    let states = [
+        DriveState::Slow,
+        DriveState::Failing,
+        DriveState::Gone,
+        DriveState::Foreign,
+    ];
+    let mut faults = Vec::from(states.map(|state| {
+        let mut facts = with_devices(0);
+        facts
+            .view
+            .topology
+            .drives
+            .values_mut()
+            .next()
+            .unwrap()
+            .state = state;
+        facts
+    }));
+    faults.push(with_devices(0b101));
+    for facts in faults {
+        let place = "(enclosure 1 on jbof1, bay 7, serial S1)";
+        assert!(build(&facts, &[]).reasons[0].contains(place));
+        assert!(failures(&facts).concat().contains(place));
+    }
+    let mut unreported = facts();
+    unreported.unreported.drives.insert(DriveId::new(1));
+    assert!(failures(&unreported).concat().contains("does not report"));
+    let hot = with_devices(0b10);
+    let status = build(&hot, &[]);
+    assert!(status.healthy && status.warnings[0].contains("temperature"));
+    assert_eq!(failures(&hot), [""; 0]);
+}
+
+#[test]
+fn too_few_drives_for_a_write_fail_both_checks() {
+    let mut facts = facts();
+    facts.view.topology.drives.retain(|id, _| id.get() <= 2);
+    let status = super::super::build(&facts, &[]);
+    assert!(!status.healthy && status.reasons[0].contains("needs 5 drives"));
+    assert_eq!(judge::cluster(&[], &[], &status).findings.len(), 1);
+}
+
+#[test]
+fn enclosures_may_stop_while_reads_writes_and_quorums_remain() {
+    let reasons = |facts: &Facts, ids: &[u32]| {
+        let mut facts = facts.clone();
+        for enclosure in facts.view.topology.enclosures.values_mut() {
+            enclosure.meta_address = "host:1".to_owned();
+        }
+        facts.volumes.push(Volume {
+            id: VolumeId::new(1),
+            profile: Profile::new(4, 2).unwrap(),
+            members: (1..=6).map(|id| Some(DriveId::new(id))).collect(),
+            epoch: Epoch::FIRST,
+            state: VolumeState::Sealed,
+            bytes: 1,
+            violation: false,
+        });
+        let stopped = ids.iter().copied().map(EnclosureId::new).collect();
+        let verdict = stops::judge(facts.clone(), &[], &facts.ledger, &stopped);
+        assert_eq!(verdict.ok, verdict.reasons.is_empty());
+        ["unreadable", "writes", "quorum"].map(|it| verdict.reasons.concat().contains(it))
+    };
+    let mut facts = facts();
+    assert_eq!(reasons(&facts, &[1]), [false; 3]);
+    assert_eq!(reasons(&facts, &[1, 2]), [false, true, false]);
+    assert_eq!(reasons(&facts, &[1, 2, 6]), [true, true, false]);
+    assert_eq!(reasons(&facts, &[1, 2, 3]), [true; 3]);
+    facts.groups.retain(|status| status.replica.get() < 4);
+    let volume = VolumeId::new(1);
+    facts.ledger = Vec::from([4, 5].map(|member| LedgerRow {
+        volume,
+        member,
+        what: LedgerRange::Whole,
+    }));
+    assert_eq!(reasons(&facts, &[1]), [true, false, true]);
+}

@@ -1,0 +1,164 @@
+"""Servicing a running node whose drives are loop devices: hangs, replacements and the history."""
+
+import json
+import os
+import subprocess
+from contextlib import ExitStack, contextmanager
+
+import pytest
+from capabilities import require
+from test_drives import new_host
+
+from cluster import background, wait_for
+
+ENFILADE = os.environ.get("ENFILADE")
+NODE = ("node", "--config", "/etc/enfilade/node.toml")
+# It runs in the host's network namespace.
+S3 = """
+import boto3, os, sys
+s3 = boto3.client(
+    "s3", endpoint_url="http://127.0.0.1:9000", region_name="us-east-1",
+    aws_access_key_id=os.environ["ENFILADE_ROOT_USER"],
+    aws_secret_access_key=os.environ["ENFILADE_ROOT_PASSWORD"],
+)
+action, key = sys.argv[1:]
+body = key.encode() * 50_000
+if action == "put":
+    if not s3.list_buckets()["Buckets"]:
+        s3.create_bucket(Bucket="media")
+    s3.put_object(Bucket="media", Key=key, Body=body)
+assert s3.get_object(Bucket="media", Key=key)["Body"].read() == body
+"""
+
+
+class Enclosure:
+    def __init__(self, host):
+        self.host, self.runs = host, 0
+
+    @contextmanager
+    def serve(self, command):
+        self.runs += 1
+        folder = self.host.folder / f"run{self.runs}"
+        folder.mkdir()
+        with background(command, folder, lambda _: True, {}) as process:
+            yield process
+
+    @contextmanager
+    def node(self, command=None):
+        with self.serve(command or self.line(*NODE)) as process:
+            wait_for(lambda: process.poll() is not None or self.is_serving())
+            assert process.poll() is None
+            yield process
+
+    def create(self, drives):
+        devices = [self.host.device() for _ in range(drives)]
+        return self.node(self.host.command(*devices, "--format", "--profile", "2+1"))
+
+    def line(self, *words):
+        return [*self.host.enter, ENFILADE, *words]
+
+    def attempt(self, *words):
+        return subprocess.run(self.line(*words), capture_output=True, text=True, check=False)
+
+    def json(self, *words):
+        return json.loads(self.host.run(ENFILADE, *words, "--json"))
+
+    def is_serving(self):
+        done = self.attempt("status", "--json")
+        return done.returncode == 0 and any(
+            one["writable"] for one in json.loads(done.stdout)["classes"]
+        )
+
+    def states(self):
+        return {drive["folder"]: drive["state"] for drive in self.json("drive", "list")}
+
+    def s3(self, action, key):
+        self.host.run("python3", "-c", S3, action, key)
+
+    def kill_drive(self, drive):
+        self.host.run("xfs_io", "-x", "-c", "shutdown", drive["folder"])
+        wait_for(lambda: self.states()[drive["folder"]] in ("failing", "gone"))
+
+
+@pytest.fixture
+def enclosure(tmp_path, monkeypatch):
+    require("loop")
+    monkeypatch.setenv("ENFILADE_ROOT_USER", "tester")
+    monkeypatch.setenv("ENFILADE_ROOT_PASSWORD", "a-password-of-tests")
+    with new_host(tmp_path) as host:
+        yield Enclosure(host)
+
+
+def test_a_node_that_is_killed_during_a_hang_starts_again_without_the_drive(enclosure):
+    with ExitStack() as stack:
+        node = stack.enter_context(enclosure.create(5))
+        enclosure.s3("put", "before")
+        wait_for(lambda: all(drive["hardware"] for drive in enclosure.json("drive", "list")))
+        hung = enclosure.json("drive", "list")[0]["folder"]
+        enclosure.host.run("fsfreeze", "--freeze", hung)
+        with ExitStack() as frozen:
+            frozen.callback(enclosure.host.run, "fsfreeze", "--unfreeze", hung)
+            assert "does not respond" in enclosure.attempt("doctor").stdout
+            enclosure.s3("put", "during")
+            wait_for(lambda: enclosure.states()[hung] == "failing")
+            node.kill()
+            wait_for(lambda: enclosure.attempt("status").returncode != 0)
+            # The hung thread keeps the process from ending.
+            assert node.poll() is None
+            stack.enter_context(enclosure.node())
+            wait_for(lambda: list(enclosure.states().values()).count("healthy") == 4)
+            enclosure.s3("get", "before")
+            enclosure.s3("put", "after")
+        wait_for(lambda: set(enclosure.states().values()) == {"healthy"})
+        assert "after a crash" in enclosure.attempt("events").stdout
+
+
+def test_drives_are_added_and_replaced_by_device_and_stay_after_a_restart(enclosure):
+    host = enclosure.host
+    with enclosure.create(3):
+        enclosure.s3("put", "secret-name")
+        before, device = host.fstab.read_text(), host.device()
+        assert "--format" in enclosure.attempt("drive", "add", device).stderr
+        host.path("/mnt/bare").mkdir()
+        assert "not a mount point" in enclosure.attempt("drive", "add", "/mnt/bare").stderr
+        assert host.fstab.read_text() == before
+        added = enclosure.json("drive", "add", device, "--format")
+        old = enclosure.json("drive", "list")[0]
+        enclosure.kill_drive(old)
+        new = enclosure.json("drive", "replace", old["id"], host.device(), "--format")
+        mounted = [line for line in host.fstab.read_text().splitlines() if line.startswith("UUID")]
+        assert len(mounted) == 4 and old["folder"] not in "".join(mounted)
+    with enclosure.node():
+        wait_for(lambda: enclosure.attempt("status", "--check").returncode == 0)
+        drives = {drive["id"]: drive for drive in enclosure.json("drive", "list")}
+        assert drives[added["drive"]]["state"] == drives[new["drive"]]["state"] == "healthy"
+        assert drives[old["id"]]["hardware"]["device"] == old["hardware"]["device"]
+        enclosure.s3("get", "secret-name")
+        assert f"{old['description']} is replaced" in enclosure.attempt("events").stdout
+        enclosure.json("partition", "split", "1", "--at", "media/secret-name")
+        wait_for(lambda: "secret-name" in enclosure.attempt("status", "--json").stdout)
+        assert enclosure.json("support-bundle", "/mnt/bundle")["missing"] == []
+        bundle = host.path("/mnt/bundle").read_text()
+        token = host.path("/etc/enfilade/token").read_text().split()[-1]
+        assert old["id"] in bundle
+        assert not any(text in bundle for text in ("secret-name", "a-password", token[-20:]))
+        assert enclosure.attempt("support-bundle", "/mnt/bundle").returncode == 1
+
+
+def test_the_drive_service_mounts_a_dead_file_system_again(enclosure):
+    with enclosure.create(4), enclosure.serve(enclosure.line("drive", "watch")):
+        enclosure.s3("put", "kept")
+        wait_for(lambda: all(drive["hardware"] for drive in enclosure.json("drive", "list")))
+        drive = enclosure.json("drive", "list")[0]
+        # Without udev, /dev has no links by UUID.
+        uuid, fstab = os.path.basename(drive["folder"]), enclosure.host.fstab
+        fstab.write_text(fstab.read_text().replace(f"UUID={uuid}", drive["hardware"]["device"]))
+        enclosure.host.run("xfs_io", "-x", "-c", "shutdown", drive["folder"])
+
+        def is_back():
+            now = enclosure.json("drive", "list")[0]
+            return now["state"] == "healthy" and now["generation"] > drive["generation"]
+
+        wait_for(is_back)
+        enclosure.s3("get", "kept")
+        assert "bay is unknown" in enclosure.attempt("drive", "locate", drive["id"]).stderr
