@@ -141,7 +141,9 @@ impl LocalNode {
             if let Some(left) = left {
                 Fstab::lock(Path::new(FSTAB))?.retire(left)?;
                 // It fails if the drive is no longer mounted.
-                let _ = run(program("umount").arg("--lazy").arg(left), "mount");
+                if run(program("umount").arg("--lazy").arg(left), "mount").is_ok() {
+                    report(&format!("unmounted {}", left.display()));
+                }
             }
             // systemd would unmount the drive because the device of an old line is missing.
             let _ = run(program("systemctl").arg("daemon-reload"), "systemd");

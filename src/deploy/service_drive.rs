@@ -91,7 +91,7 @@ pub(crate) async fn add(args: &AddArgs) -> Result<()> {
         "the configuration lists that drive; use `enfilade drive replace` with --wipe"
     );
     node.ensure_free(&args.new.path)?;
-    let (folder, drive) = prepare(&args.new, Some(&node), cluster, &known)?;
+    let (folder, drive) = prepare(&args.new, Some(&node), cluster, &known, None)?;
     let is_entered = node.enter((&folder, drive), None, None)?;
     let served = match running {
         Some(client) => Some(await_service(&client, drive).await?),
@@ -122,7 +122,7 @@ pub(crate) async fn replace(args: &ReplaceArgs) -> Result<()> {
     let old = find(&known, &args.old)?.clone();
     ensure!(
         !old.present || old.draining && old.shards == 0,
-        "drive {} is {} and in service: drain it or run `enfilade drive fail` first",
+        "drive {} is {} and in service: drain it until it is empty, or run `enfilade drive fail`",
         old.id,
         old.state
     );
@@ -143,7 +143,7 @@ pub(crate) async fn replace(args: &ReplaceArgs) -> Result<()> {
     // The old device may be erased and used again.
     let old_entry = known.iter_mut().filter(|one| one.id == old.id);
     old_entry.for_each(|one| "replaced".clone_into(&mut one.state));
-    let (folder, new) = prepare(&args.new, node.as_ref(), token.cluster, &known)?;
+    let (folder, new) = prepare(&args.new, node.as_ref(), token.cluster, &known, Some(&old))?;
     ensure!(
         new != old_id,
         "{} holds the old drive itself; mount another, or add --wipe {new}",
@@ -248,6 +248,7 @@ fn prepare(
     node: Option<&LocalNode>,
     cluster: ClusterId,
     known: &[model::Drive],
+    old: Option<&model::Drive>,
 ) -> Result<(PathBuf, DriveId)> {
     let (mut how, path) = (args.how.clone(), drives::resolve("the drive", &args.path)?);
     how.allow_folders |= !node.map_or(Ok(false), LocalNode::has_mounts)?;
@@ -272,6 +273,8 @@ fn prepare(
     let selection = drives::check(&flags, Some(cluster), known)?;
     let enclosure = node.and_then(|node| node.enclosure);
     let members = selection.members(known);
+    old.iter()
+        .try_for_each(|old| ensure_succession(old, members.first().copied(), known))?;
     for folder in selection.folders() {
         node.iter()
             .try_for_each(|node| node.ensure_usable(folder, flags.how.allow_folders))?;
@@ -286,7 +289,9 @@ fn prepare(
                 drive.description
             );
         }
-        let is_used = FileDrive::look(folder).is_some_and(|found| found.generation.get() > 0);
+        let is_entered = |id| node.is_some_and(|node| node.folder_of(id).is_some());
+        let is_used = FileDrive::look(folder)
+            .is_some_and(|found| found.generation.get() > 0 && !is_entered(found.drive));
         ensure!(
             !is_used || !members.is_empty(),
             "{} holds a drive that the cluster does not list now; start the node, or erase the \
@@ -306,6 +311,30 @@ fn prepare(
     node.iter()
         .try_for_each(|node| node.hand_over(&drive.folder))?;
     Ok((drive.folder, id))
+}
+
+/// Checks that `old` has no successor, and `new` no place, except from a run of the same command.
+fn ensure_succession(
+    old: &model::Drive,
+    new: Option<&model::Drive>,
+    known: &[model::Drive],
+) -> Result<()> {
+    let follows = |one: &&model::Drive| {
+        one.state != "replaced" && (one.enclosure, one.slot) == (old.enclosure, old.slot)
+    };
+    let failed = format!("cannot replace {}", old.description);
+    if let Some(new) = new.filter(|new| new.present && !follows(new)) {
+        let new = &new.description;
+        bail!("{failed} with {new}, which is in service; name the new drive");
+    }
+    match known.iter().find(follows) {
+        Some(other) if old.state == "replaced" && !new.as_ref().is_some_and(follows) => bail!(
+            "{failed}: {} has taken its place; name another failed drive, or use `enfilade drive \
+             add`",
+            other.description
+        ),
+        _ => Ok(()),
+    }
 }
 
 async fn await_service(client: &AdminClient, id: DriveId) -> Result<model::Drive> {

@@ -3,6 +3,7 @@
 import json
 import os
 import subprocess
+import time
 from contextlib import ExitStack, contextmanager
 
 import pytest
@@ -13,14 +14,23 @@ from cluster import background, wait_for
 
 ENFILADE = os.environ.get("ENFILADE")
 NODE = ("node", "--config", "/etc/enfilade/node.toml")
-# It runs in the host's network namespace.
-S3 = """
+# These run in the host's network namespace.
+CLIENT = """
 import boto3, os, sys
 s3 = boto3.client(
     "s3", endpoint_url="http://127.0.0.1:9000", region_name="us-east-1",
     aws_access_key_id=os.environ["ENFILADE_ROOT_USER"],
     aws_secret_access_key=os.environ["ENFILADE_ROOT_PASSWORD"],
 )
+"""
+LOAD = f"""{CLIENT}
+from concurrent.futures import ThreadPoolExecutor
+s3.create_bucket(Bucket="load")
+while True:
+    with ThreadPoolExecutor(8) as pool:
+        pool.map(lambda key: s3.put_object(Bucket="load", Key=str(key), Body=b"x"), range(500))
+"""
+S3 = f"""{CLIENT}
 action, key = sys.argv[1:]
 body = key.encode() * 50_000
 if action == "put":
@@ -113,6 +123,32 @@ def test_a_node_that_is_killed_during_a_hang_starts_again_without_the_drive(encl
         assert "after a crash" in enclosure.attempt("events").stdout
 
 
+def test_a_hung_metadata_device_does_not_stall_the_drives_of_its_node(enclosure):
+    host, meta = enclosure.host, "/mnt/data/enclosures/3/meta"
+    up = ("up", "--data=/mnt/data", "--processes", "--enclosures=3", "--drives=1", "--profile=2+1")
+    with enclosure.serve(enclosure.line(*up)) as process:
+        wait_for(lambda: enclosure.attempt("status", "--check", "--data=/mnt/data").returncode == 0)
+        process.terminate()
+        process.wait()
+    device = host.device(2 << 30)
+    host.run("mkfs.xfs", "-q", device)
+    move = 'mv "$1" /mnt/meta; mkdir "$1"; mount "$2" "$1"; cp -a /mnt/meta/. "$1"'
+    host.run("sh", "-ec", move, "-", meta, device)
+    with enclosure.serve(enclosure.line(*up)):
+        wait_for(lambda: enclosure.attempt("status", "--check", "--data=/mnt/data").returncode == 0)
+        node = enclosure.json("enclosure", "list", "--data=/mnt/data")[2]["admin"]
+        with enclosure.serve([*host.enter, "python3", "-c", LOAD]) as load:
+            for _ in range(4):
+                time.sleep(2)
+                host.run("fsfreeze", "--freeze", meta)
+                try:
+                    time.sleep(3)
+                    host.run("curl", "-fsS", "--max-time", "20", f"http://{node}/health/live")
+                finally:
+                    host.run("fsfreeze", "--unfreeze", meta)
+            assert load.poll() is None
+
+
 def test_drives_are_added_and_replaced_by_device_and_stay_after_a_restart(enclosure):
     host = enclosure.host
     with enclosure.create(3):
@@ -125,7 +161,13 @@ def test_drives_are_added_and_replaced_by_device_and_stay_after_a_restart(enclos
         added = enclosure.json("drive", "add", device, "--format")
         old = enclosure.json("drive", "list")[0]
         enclosure.kill_drive(old)
-        new = enclosure.json("drive", "replace", old["id"], host.device(), "--format")
+        replace = ("drive", "replace", old["id"], "--format")
+        assert "which is in service" in enclosure.attempt(*replace, device).stderr
+        assert enclosure.states()[old["folder"]] != "replaced"
+        spare = host.device()
+        new = enclosure.json(*replace, spare)
+        assert enclosure.json(*replace, spare) == new
+        assert "has taken its place" in enclosure.attempt(*replace, host.device()).stderr
         mounted = [line for line in host.fstab.read_text().splitlines() if line.startswith("UUID")]
         assert len(mounted) == 4 and old["folder"] not in "".join(mounted)
     with enclosure.node():
@@ -143,6 +185,19 @@ def test_drives_are_added_and_replaced_by_device_and_stay_after_a_restart(enclos
         assert old["id"] in bundle
         assert not any(text in bundle for text in ("secret-name", "a-password", token[-20:]))
         assert enclosure.attempt("support-bundle", "/mnt/bundle").returncode == 1
+
+
+def test_a_replaced_drive_comes_back_in_another_folder_without_a_restart(enclosure):
+    host = enclosure.host
+    with enclosure.create(4):
+        wait_for(lambda: all(drive["hardware"] for drive in enclosure.json("drive", "list")))
+        old = enclosure.json("drive", "list")[0]
+        enclosure.kill_drive(old)
+        enclosure.json("drive", "replace", old["id"], host.device(), "--format")
+        host.path("/mnt/old").mkdir()
+        host.run("mount", old["hardware"]["device"], "/mnt/old")
+        assert enclosure.json("drive", "add", "/mnt/old")["drive"] == old["id"]
+        wait_for(lambda: enclosure.states().get("/mnt/old") == "healthy")
 
 
 def test_the_drive_service_mounts_a_dead_file_system_again(enclosure):

@@ -25,6 +25,7 @@ use rocksdb::{
     BlockBasedIndexType, BlockBasedOptions, Cache, ColumnFamily, ColumnFamilyDescriptor, DB,
     DBCompressionType, DBRecoveryMode, Options, ReadOptions, WriteBatch, WriteBufferManager,
 };
+use tokio::runtime::{Handle, RuntimeFlavor};
 
 use self::deletions::Deletions;
 use self::reclaim::Backlog;
@@ -92,6 +93,15 @@ fn lock(dir: &Path) -> io::Result<FileLock> {
             io::ErrorKind::ResourceBusy,
             "the metadata store is in use: stop the process that has it open",
         )),
+    }
+}
+
+/// Lets another thread run this one's tasks during `write`, which queues behind the log's writes.
+/// A device that hangs would otherwise take every worker, and with them the node's drives.
+fn beside_runtime<T>(write: impl FnOnce() -> T) -> T {
+    match Handle::try_current().map(|runtime| runtime.runtime_flavor()) {
+        Ok(RuntimeFlavor::MultiThread) => tokio::task::block_in_place(write),
+        _ => write(),
     }
 }
 
@@ -394,7 +404,7 @@ impl StateStore for Rocks {
                 batch.put_cf(raft, kept_key(one.group, RaftRow::Young), []);
             }
         }
-        self.db.write(batch).map_err(io::Error::other)
+        beside_runtime(|| self.db.write(batch)).map_err(io::Error::other)
     }
 
     fn size(&self, range: &RowRange) -> io::Result<u64> {

@@ -66,14 +66,19 @@ pub(crate) fn goal(sites: &Sites, table: &Table, used: &[u64], vacant: u64) -> G
     let total = used.iter().sum::<u64>().saturating_add(vacant) - frozen;
     let mut limits: Vec<Limits> = table.profiles.iter().map(|p| best(sites, *p)).collect();
     let whole = table.shard_bytes_all();
-    let mut caps = caps(sites, used, whole, &sums, &limits);
+    let mut keeps_excess = false;
+    let mut caps = caps(sites, used, whole, &sums, &limits, keeps_excess);
     // If the data does not fit, relax the spread limit that is the constraint.
     while caps.room(sites, true) < total {
         let of_chains = caps.room(sites, false) >= total;
-        if !relax(&mut limits, of_chains) {
+        // Overfull drives are no reason to let the loss of one enclosure lose data.
+        let is_last_safe = |(limits, profile): (&Limits, &Profile)| limits.enclosure == profile.m();
+        if !keeps_excess && !of_chains && limits.iter().zip(&table.profiles).any(is_last_safe) {
+            keeps_excess = true;
+        } else if !relax(&mut limits, of_chains) {
             break;
         }
-        caps = self::caps(sites, used, whole, &sums, &limits);
+        caps = self::caps(sites, used, whole, &sums, &limits, keeps_excess);
     }
     let overflow = total.saturating_sub(caps.room(sites, true));
     let mut target = share_out(sites, &caps, total - overflow);
@@ -165,14 +170,27 @@ fn best(sites: &Sites, profile: Profile) -> Limits {
     }
 }
 
-/// The byte caps. Drive caps are rounded to whole shards if all have one size.
-fn caps(sites: &Sites, used: &[u64], whole: Option<u64>, sums: &[u64], limits: &[Limits]) -> Caps {
+/// The byte caps. Drive caps are rounded to whole shards if all have one size. With
+/// `keeps_excess`, a drive above the fill limit may keep what it has.
+fn caps(
+    sites: &Sites,
+    used: &[u64],
+    whole: Option<u64>,
+    sums: &[u64],
+    limits: &[Limits],
+    keeps_excess: bool,
+) -> Caps {
     let all = sums
         .iter()
         .fold(0, |sum: u64, one| sum.saturating_add(*one));
     let drive = |drive: u32| {
         let room = sites.room(drive, FILL_LIMIT_PERCENT).min(all);
         let room = whole.map_or(room, |shard| room / shard * shard);
+        let room = room.max(if keeps_excess {
+            used[drive as usize]
+        } else {
+            0
+        });
         match sites.role(drive) {
             Role::Takes => room,
             Role::Gives => room.min(used[drive as usize]),

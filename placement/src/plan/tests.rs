@@ -536,3 +536,23 @@ fn a_gone_drive_waits_when_it_is_said_to() {
 
 mod mixed;
 mod urgent;
+
+#[test]
+fn overfull_drives_are_not_relieved_by_letting_one_enclosure_lose_data() {
+    for (k, m) in [(2, 1), (4, 2), (6, 3)] {
+        let mut world = World::new(profile(k, m), SHARD, 1);
+        let add = |_| world.add(1, 8, DRIVE);
+        let enclosures: Vec<_> = (0..=(k + m) / m).map(add).collect();
+        world.fill_to(50);
+        // Only two enclosures have space left.
+        let drives = world.topology.drives.values_mut();
+        for drive in drives.filter(|drive| enclosures[2..].contains(&drive.enclosure)) {
+            drive.capacity = DRIVE / 8;
+        }
+        let losses = |world: &World| world.plan().summary.violations.1.one_enclosure_loses;
+        assert_eq!(losses(&world), 0, "{k}+{m}");
+        // The shards of a failed drive still find a place.
+        world.fail_drive();
+        assert_eq!(world.plan().summary.unplaced, 0, "{k}+{m}");
+    }
+}

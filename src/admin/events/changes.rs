@@ -79,6 +79,7 @@ impl Snapshot {
                     if let Some(Subject::Drive(id)) = subject
                         && let Some(why) = self.reasons.get(&id).filter(|it| !it.is_empty())
                         && end == HEALTHY
+                        && text != "is replaced"
                     {
                         text = format!("{text}: {why}");
                     }
@@ -218,17 +219,18 @@ fn of_enclosure(view: &RootView, enclosure: &Enclosure) -> Conditions {
         admin_address,
         ..
     } = enclosure;
+    let is_planned = view.maintenance.contains_key(id);
     let place = format!("is at position {position} of chain {chain}, with address {admin_address}");
     holding([
         (true, Info, &place, REMOVED),
         (
             *state >= EnclosureState::Down,
-            Error,
+            if is_planned { Info } else { Error },
             &format!("is {}", word(state)),
             "is up again",
         ),
         (
-            view.maintenance.contains_key(id),
+            is_planned,
             Info,
             "is in maintenance",
             "has left maintenance",

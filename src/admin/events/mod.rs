@@ -200,9 +200,7 @@ pub(crate) fn merge(histories: Vec<Vec<Event>>, limit: usize) -> Vec<Event> {
         .flat_map(of_process)
         .collect();
     all.sort_by_key(|(_, event)| event.time_ms);
-    // The cause after the colon may differ from one second to the next.
-    let gist = |event: &Event| event.message.split(": ").next().map(str::to_owned);
-    let mut merged: Vec<(Event, Option<String>, Vec<usize>)> = Vec::new();
+    let mut merged: Vec<(Event, String, Vec<usize>)> = Vec::new();
     for (process, event) in all {
         let first = merged
             .partition_point(|it| it.0.time_ms.saturating_add(SAME_WITHIN_MS) < event.time_ms);
@@ -214,4 +212,20 @@ pub(crate) fn merge(histories: Vec<Vec<Event>>, limit: usize) -> Vec<Event> {
     }
     let surplus = merged.len().saturating_sub(limit);
     merged.into_iter().skip(surplus).map(|it| it.0).collect()
+}
+
+/// A message without what may differ from one second to the next: the description of its subject,
+/// and the cause after the colon.
+fn gist(
+    Event {
+        subject, message, ..
+    }: &Event,
+) -> String {
+    let rest = message.strip_prefix(subject).unwrap_or(message);
+    let described = match rest.strip_prefix(" on ") {
+        Some(host) => host.split_once(' '),
+        None => rest.split_once(") ").filter(|_| rest.starts_with(" (")),
+    };
+    let rest = described.map_or(rest.trim_start(), |(_, rest)| rest);
+    format!("{subject} {}", rest.split(": ").next().unwrap_or(rest))
 }

@@ -100,3 +100,15 @@ fn what_several_processes_saw_appears_as_often_as_it_happened() {
     assert_eq!(times(9), [0, 2000, 4000, 60_000]);
     assert_eq!(times(1), [60_000]);
 }
+
+#[test]
+fn a_subject_is_the_same_whatever_a_process_knows_of_it() {
+    for (subject, known) in [("drive 1", " (on h, bay 2)"), ("enclosure 1", " on h")] {
+        let history = |text: &str| {
+            let (subject, event) = (subject.to_owned(), event(0, &format!("{subject}{text}")));
+            vec![Event { subject, ..event }]
+        };
+        let texts = [&format!("{known} is gone"), " is gone", " is slow"];
+        assert_eq!(merge(texts.map(history).to_vec(), 9).len(), 2, "{subject}");
+    }
+}

@@ -32,6 +32,13 @@ const SECTIONS: [(&str, &str); 7] = [
 /// The fields of log lines that are kept. Any other may quote a key or a request.
 const FIELDS: [&str; 6] = ["drive", "enclosure", "volume", "group", "epoch", "intent"];
 
+/// The modules whose log lines are kept whole, because they handle only drives.
+const DRIVE_TARGETS: [&str; 3] = [
+    "enfilade::deploy::watch:",
+    "enfilade::role::drives:",
+    "enfilade_storage_node::agent::drives:",
+];
+
 /// Words that select the kernel's messages about drives.
 const KERNEL_WORDS: [&str; 5] = [
     "nvme",
@@ -155,6 +162,10 @@ fn redact_line(line: &str) -> Option<String> {
     let [time, level, target] = [words.next()?, words.next()?, words.next()?];
     let is_own = target.starts_with("enfilade") && target.ends_with(':');
     humantime::parse_rfc3339(time).ok().filter(|_| is_own)?;
+    // Such a line says why a drive is out of service.
+    if DRIVE_TARGETS.contains(&target) {
+        return Some(line.to_owned());
+    }
     let mut kept = vec![time, level, target];
     for word in words.clone().take_while(|word| !word.contains('=')) {
         kept.push(word);
@@ -191,6 +202,8 @@ mod tests {
                 Some(format!("{head} {kept}"))
             );
         }
+        let line = "2026-01-02T03:04:05Z ERROR enfilade::role::drives: failed reason=\"EIO\"";
+        assert_eq!(redact_line(line).as_deref(), Some(line));
         assert_eq!(redact_line("  0: secret in a backtrace"), None);
         let mut status = json!({
             "groups": [{"id": 1, "range": ["a/secret", ""]}],

@@ -34,6 +34,7 @@ pub(super) struct Signature {
     #[serde(rename = "type")]
     pub(super) kind: String,
     pub(super) uuid: Option<String>,
+    pub(super) label: Option<String>,
     usage: Option<String>,
 }
 
@@ -209,7 +210,7 @@ fn signatures(device: &Path) -> Result<Vec<Signature>> {
         _ => anyhow::Error::new(error).context("cannot read the device"),
     })?;
     let mut wipefs = program("wipefs");
-    wipefs.args(["--no-act", "--json", "--output", "TYPE,UUID,USAGE"]);
+    wipefs.args(["--no-act", "--json", "--output", "TYPE,UUID,LABEL,USAGE"]);
     let output = run(wipefs.arg(device), "util-linux").context("cannot probe for signatures")?;
     // Older releases of wipefs print nothing instead of an empty list.
     if output.is_empty() && blkid_finds_nothing(device) {

@@ -22,6 +22,7 @@ use super::device::{Device, Signature, program, run};
 use super::mounts::{Entry, FSTAB, Fstab, Mounts};
 use super::{ensure_plain, nearest_existing, printable};
 
+const LABEL: &str = "enfilade";
 const MARKER_EXTENSION: &str = "formatting";
 
 /// The offset of `sb_inprogress` in an XFS superblock. mkfs.xfs clears this byte last.
@@ -66,9 +67,19 @@ impl Stage {
         let Some(stage) = stage else {
             let mut kinds: Vec<&str> = signatures.iter().map(|it| it.kind.as_str()).collect();
             kinds.dedup();
+            let advice = match signatures
+                .iter()
+                .any(|it| it.label.as_deref() == Some(LABEL))
+            {
+                true => {
+                    " of an Enfilade drive; to keep its data, stop the host that used it, \
+                         mount it and list its mount point. Otherwise,"
+                }
+                false => ";",
+            };
             bail!(
-                "has a signature ({}); leave it out or, if no host needs its data, erase it with \
-                 `wipefs --all {}`",
+                "has a signature ({}){advice} leave it out or, if no host needs its data, erase \
+                 it with `wipefs --all {}`",
                 kinds.join(", "),
                 shell::quote(&device.path)
             );
@@ -248,7 +259,7 @@ pub(in crate::deploy) fn make_permanent(folder: &Path) -> Result<()> {
 fn mkfs(device: &Device, uuid: String, flags: &[&str]) -> Result<Stage> {
     report(&format!("formatting {} with XFS", device.path.display()));
     let mut mkfs = program("mkfs.xfs");
-    mkfs.args(flags).args(["-q", "-L", "enfilade", "-m"]);
+    mkfs.args(flags).args(["-q", "-L", LABEL, "-m"]);
     mkfs.arg(format!("uuid={uuid}")).arg(&device.path);
     run(&mut mkfs, "xfsprogs")?;
     Ok(Stage::Formatted(uuid))

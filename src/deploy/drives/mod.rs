@@ -336,7 +336,9 @@ impl Survey<'_> {
 fn with_file_system<'a>(known: &'a [model::Drive], uuid: &str) -> Option<&'a model::Drive> {
     let has = |drive: &&model::Drive| {
         let device = drive.hardware.as_ref();
+        // Without udev, only the name of the mount point tells.
         device.is_some_and(|device| device.file_system.as_deref() == Some(uuid))
+            || (drive.folder.as_ref()).is_some_and(|folder| Path::new(folder).ends_with(uuid))
     };
     known
         .iter()

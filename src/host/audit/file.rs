@@ -106,7 +106,8 @@ impl RotatingFile {
         let file = FileLock::new(options.custom_flags(libc::O_NOFOLLOW).open(&self.path)?);
         // A file system without locks is accepted.
         if matches!(file.try_lock(), Err(TryLockError::WouldBlock)) {
-            let text = "another process writes this file; give each process its own path";
+            let text = "another process writes this file; wait until it has stopped, or give each \
+                        process its own path";
             return Err(io::Error::other(text));
         }
         let size = file.metadata()?.len();

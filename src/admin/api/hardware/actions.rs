@@ -67,7 +67,7 @@ pub(super) fn removal_blockers(facts: &Facts, subject: Subject) -> Vec<String> {
             let groups = counted(groups.len(), "group", "groups");
             reasons.push(format!(
                 "enclosure {id} holds metadata replicas of {groups}: move them to other \
-                 enclosures first"
+                 enclosures first, with `enfilade enclosure drain`"
             ));
         }
     }

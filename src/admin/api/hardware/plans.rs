@@ -258,24 +258,17 @@ fn waiting(view: &RootView, leaving: &BTreeSet<DriveId>) -> BTreeMap<DriveId, Wa
 }
 
 fn drives_of(topology: &Topology, subject: Subject) -> Result<Vec<DriveId>, AdminError> {
-    let drives = topology.drives.values();
-    let found: Vec<DriveId> = match subject {
-        Subject::Drive(id) => drives
-            .filter(|one| one.id == id)
-            .map(|one| one.id)
-            .collect(),
-        Subject::Enclosure(id) => drives
-            .filter(|one| one.enclosure == id)
-            .map(|one| one.id)
-            .collect(),
-    };
-    if found.is_empty() {
-        return Err(AdminError::not_found(match subject {
-            Subject::Drive(id) => format!("drive {id} does not exist"),
-            Subject::Enclosure(id) => format!("enclosure {id} does not exist or has no drives"),
-        }));
+    match subject {
+        Subject::Drive(id) if topology.drives.contains_key(&id) => Ok(vec![id]),
+        Subject::Enclosure(id) if topology.enclosures.contains_key(&id) => {
+            let drives = topology.drives.values().filter(|one| one.enclosure == id);
+            Ok(drives.map(|one| one.id).collect())
+        }
+        Subject::Drive(id) => Err(AdminError::not_found(format!("drive {id} does not exist"))),
+        Subject::Enclosure(id) => Err(AdminError::not_found(format!(
+            "enclosure {id} does not exist"
+        ))),
     }
-    Ok(found)
 }
 
 /// Adds a hypothetical enclosure to the topology.

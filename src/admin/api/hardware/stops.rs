@@ -97,6 +97,15 @@ pub(crate) fn judge(
 ) -> StopVerdict {
     let mut verdict = StopVerdict::default();
     facts.view = status::present_state(&facts.view, &facts.unreported, processes).into_owned();
+    // A node that has just stopped is not down yet.
+    for enclosure in facts.view.topology.enclosures.values_mut() {
+        let mut ports = facts.inspection.unreachable.iter();
+        if enclosure.state == EnclosureState::Suspect
+            || ports.any(|one| one.enclosure == enclosure.id.get() && one.port == "data")
+        {
+            enclosure.state = enclosure.state.max(EnclosureState::Down);
+        }
+    }
     let (before, topology) = (
         status::build(&facts, processes),
         facts.view.topology.clone(),

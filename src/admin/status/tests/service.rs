@@ -105,6 +105,21 @@ fn enclosures_may_stop_while_reads_writes_and_quorums_remain() {
     assert_eq!(reasons(&facts, &[1, 2]), [false, true, false]);
     assert_eq!(reasons(&facts, &[1, 2, 6]), [true, true, false]);
     assert_eq!(reasons(&facts, &[1, 2, 3]), [true; 3]);
+    let mut stopping = facts.clone();
+    let enclosures = &mut stopping.view.topology.enclosures;
+    enclosures.get_mut(&EnclosureId::new(5)).unwrap().state = EnclosureState::Suspect;
+    assert_eq!(reasons(&stopping, &[1]), [false, true, false]);
+    stopping
+        .inspection
+        .unreachable
+        .push(model::UnreachablePort {
+            enclosure: 6,
+            port: "data".to_owned(),
+            address: "host:2".to_owned(),
+            from: None,
+            error: "refused".to_owned(),
+        });
+    assert!(reasons(&stopping, &[1])[0]);
     facts.groups.retain(|status| status.replica.get() < 4);
     let volume = VolumeId::new(1);
     facts.ledger = Vec::from([4, 5].map(|member| LedgerRow {

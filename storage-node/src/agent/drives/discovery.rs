@@ -66,10 +66,17 @@ impl Discovery {
         }
     }
 
-    /// Starts a worker for a drive that was added to the configuration.
+    /// Starts a worker for a drive that was added to the configuration. A worker that exists learns
+    /// of a new folder from the next scan.
     pub(in crate::agent) fn add(&self, spec: DriveSpec) {
+        let mut specs = self.specs.lock();
+        if !specs
+            .iter()
+            .any(|it| it.id == spec.id && it.folder == spec.folder)
+        {
+            specs.push(spec.clone());
+        }
         if self.kept.lock().insert(spec.id) {
-            self.specs.lock().push(spec.clone());
             self.workers.spawn_drive(spec, watch::Sender::new(0));
         }
     }

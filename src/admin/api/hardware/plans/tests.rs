@@ -205,3 +205,14 @@ async fn a_plan_tells_how_long_it_takes_and_how_safe_data_is_before_and_after() 
         "{slow:?} {now:?}"
     );
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_enclosure_whose_drives_have_all_moved_can_be_drained_or_given_up() {
+    let mut facts = facts(7, 1);
+    let [empty, unknown] = [7, 8].map(EnclosureId::new);
+    let drives = &mut facts.view.topology.drives;
+    drives.retain(|_, drive| drive.enclosure != empty);
+    assert_eq!(drain(&facts, 7).await.refusal(), None);
+    let fail = async |id| dry_run(&facts, &Change::Fail(Subject::Enclosure(id))).await;
+    assert!(fail(empty).await.is_ok() && fail(unknown).await.is_err());
+}
