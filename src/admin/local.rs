@@ -164,7 +164,10 @@ pub(crate) fn folder(engine: &Engine) -> Option<PathBuf> {
 
 /// The path behind a link to an open descriptor, or its last path if it has been removed.
 fn open_path(link: &Path) -> Option<PathBuf> {
-    let path = std::fs::read_link(link).ok()?;
+    // A mount that was detached is its own root.
+    let path = std::fs::read_link(link)
+        .ok()
+        .filter(|it| it != Path::new("/"))?;
     // Linux appends this suffix after a removal, but it can also be part of a real name.
     match path.as_os_str().as_bytes().strip_suffix(b" (deleted)") {
         Some(last) if !path.exists() => Some(OsStr::from_bytes(last).into()),

@@ -67,7 +67,7 @@ impl LocalNode {
         Ok(drive_folders(&self.config).iter().any(is_mount))
     }
 
-    fn is_on_shelf(&self, folder: &Path) -> bool {
+    pub(super) fn is_on_shelf(&self, folder: &Path) -> bool {
         let resolve = |path: &Path| path.canonicalize().ok();
         let shelf = self.drives.shelf.as_deref().and_then(resolve);
         shelf.is_some() && folder.parent().and_then(resolve) == shelf

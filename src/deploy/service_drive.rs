@@ -161,7 +161,7 @@ pub(crate) async fn replace(args: &ReplaceArgs) -> Result<()> {
         .await?;
     if let Some(node) = &node {
         let left = node.folder_of(old_id).map(PathBuf::as_path);
-        let left = left.or_else(|| last_folder(&old, &known));
+        let left = left.or_else(|| last_folder(&old, &known).filter(|it| node.is_on_shelf(it)));
         node.enter((&folder, new), Some(old_id), left)?;
     }
     let name = match enclosure.is_some_and(|one| one.state == "up") {

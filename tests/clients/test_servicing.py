@@ -167,6 +167,7 @@ def test_drives_are_added_and_replaced_by_device_and_stay_after_a_restart(enclos
         spare = host.device()
         new = enclosure.json(*replace, spare)
         assert enclosure.json(*replace, spare) == new
+        assert "/" not in enclosure.states()
         assert "has taken its place" in enclosure.attempt(*replace, host.device()).stderr
         mounted = [line for line in host.fstab.read_text().splitlines() if line.startswith("UUID")]
         assert len(mounted) == 4 and old["folder"] not in "".join(mounted)
