@@ -12,7 +12,7 @@ TEST := scripts/test.sh $(if $(ARGS),,--all) $(TEST_FLAGS) $(ARGS)
 SIM := scripts/build.sh run $(CARGO_FLAGS) --config .cargo/sim.toml -p chaos-sim --
 SEEDS := 100
 
-.PHONY: up dist test test-arm test-clients test-dist sim sim-bugs soak check setup
+.PHONY: up dist test test-arm test-clients test-dist test-hardware sim sim-bugs soak check setup
 .DEFAULT_GOAL := up
 
 # ARGS go to `enfilade up`: make up ARGS="--processes --s3 0.0.0.0:9000"
@@ -44,6 +44,11 @@ test-dist: setup
 # x86-64 binary. To use finished binaries: make test-arm ENFILADE=PATH ARM_ENFILADE=PATH
 test-arm: setup
 	scripts/test-arm.sh $(ARGS)
+
+# Tests the .deb on emulated NVMe drives and fabrics, and the ARM binary on an ARM kernel, in QEMU.
+# It takes the same variables as test-arm. ARGS go to pytest: make test-hardware ARGS="-k reset"
+test-hardware: setup
+	scripts/test-hardware.sh $(ARGS)
 
 # Simulates whole clusters: make sim SEEDS=1000. To replay one seed: make sim SEED=7
 sim: setup
