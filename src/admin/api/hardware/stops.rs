@@ -97,15 +97,7 @@ pub(crate) fn judge(
 ) -> StopVerdict {
     let mut verdict = StopVerdict::default();
     facts.view = status::present_state(&facts.view, &facts.unreported, processes).into_owned();
-    // A node that has just stopped is not down yet.
-    for enclosure in facts.view.topology.enclosures.values_mut() {
-        let mut ports = facts.inspection.unreachable.iter();
-        if enclosure.state == EnclosureState::Suspect
-            || ports.any(|one| one.enclosure == enclosure.id.get() && one.port == "data")
-        {
-            enclosure.state = enclosure.state.max(EnclosureState::Down);
-        }
-    }
+    mark_silent(&mut facts);
     let (before, topology) = (
         status::build(&facts, processes),
         facts.view.topology.clone(),
@@ -168,6 +160,18 @@ pub(crate) fn judge(
     }
     verdict.ok = verdict.reasons.is_empty();
     verdict
+}
+
+/// Counts a node that has just stopped as down, which the cluster does only later.
+fn mark_silent(facts: &mut Facts) {
+    for enclosure in facts.view.topology.enclosures.values_mut() {
+        let mut ports = facts.inspection.unreachable.iter();
+        if enclosure.state == EnclosureState::Suspect
+            || ports.any(|one| one.enclosure == enclosure.id.get() && one.port == "data")
+        {
+            enclosure.state = enclosure.state.max(EnclosureState::Down);
+        }
+    }
 }
 
 /// During a change of its members, a group needs a majority of the old and of the new ones.

@@ -407,7 +407,7 @@ pub(super) async fn checkpoint(context: Arc<Context>) {
         .pause(context.node.host().settings.checkpoint_interval)
         .await
     {
-        let flush = async |(drive, engine): (DriveId, Arc<Engine>)| {
+        let flush = |(drive, engine): (DriveId, Arc<Engine>)| async move {
             if let Err(error) = engine.blocking(Engine::checkpoint).await {
                 tracing::warn!(%drive, %error, "failed to checkpoint the drive index");
             }
