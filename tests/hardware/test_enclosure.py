@@ -316,6 +316,7 @@ def test_a_reset_loses_no_object_and_no_drive(guest, load):
     # The targets come up after the node, and have forgotten their reservations.
     guest.await_node()
     guest.run("/root/target.sh")
+    await_health(guest)
     wait_for(lambda: serving() == before)
     load.verify_all()
     with load.running():
