@@ -3,6 +3,7 @@
 
 mod claim;
 mod known_replicas;
+mod systemd;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -120,6 +121,7 @@ impl Stop for StopSignals {
     }
 
     fn begin(self) {
+        systemd::extend_stop_timeout();
         self.arm_forced_exit();
     }
 }

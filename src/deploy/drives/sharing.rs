@@ -54,7 +54,11 @@ pub(in crate::deploy) fn reserve(number: u64, preempt: bool) -> Result<bool> {
         return Ok(true);
     };
     let reserved = Namespace::open(Path::new(&path)).and_then(|it| it.reserve(preempt));
-    match reserved.with_context(|| format!("cannot reserve {path}; run the command as root"))? {
+    let advice = match rustix::process::geteuid().is_root() {
+        true => "check its connection with `nvme list-subsys`",
+        false => "run the command as root",
+    };
+    match reserved.with_context(|| format!("cannot reserve {path}; {advice}"))? {
         Reservation::Held => Ok(true),
         Reservation::Unsupported => Ok(false),
         Reservation::Taken => bail!(
