@@ -9,9 +9,9 @@ command -v shellcheck >/dev/null || scripts/setup.sh --packages shellcheck
 python_environment lint scripts/lint-requirements.txt
 node_environment console-lint scripts/console-lint
 
-shellcheck scripts/capabilities.sh scripts/test-hardware.sh tests/clients/host.sh tests/hardware/*.sh
+shellcheck scripts/capabilities.sh tests/clients/host.sh tests/hardware/*.sh
 shellcheck fuzz/rustc.sh scripts/build.sh scripts/fuzz.sh scripts/lint.sh scripts/s3-test-users \
-  scripts/test-arm.sh scripts/test-clients.sh scripts/test.sh scripts/tools.sh \
+  scripts/test-{arm,clients,hardware}.sh scripts/test.sh scripts/tools.sh \
   third_party/bindgen-prebuilt/src/unity-cxx.sh
 shellcheck packaging/deb/{postinst,postrm,prerm} scripts/{dist,notices,package,test-dist}.sh
 ruff check --no-cache --line-length 100 scripts tests
