@@ -265,12 +265,8 @@ pub(crate) fn drives(drives: &[Drive]) -> String {
         "DRIVE",
         "PLACE",
         "HOST",
-        "BAY",
-        "SERIAL",
-        "MODEL",
         "FOLDER",
         "STATE",
-        "HEALTH",
         "CAPACITY",
         "USED",
         "FREE",
@@ -280,6 +276,10 @@ pub(crate) fn drives(drives: &[Drive]) -> String {
         "ATTACHED",
         "SCRUBBED",
         "LABEL",
+        "BAY",
+        "SERIAL",
+        "MODEL",
+        "HEALTH",
         "WHY",
     ];
     let mut rows = vec![header.map(str::to_owned).to_vec()];
@@ -292,11 +292,20 @@ pub(crate) fn drives(drives: &[Drive]) -> String {
             drive.id.clone(),
             format!("{}.{}", drive.enclosure, drive.slot),
             drive.host.clone().unwrap_or_else(|| "-".to_owned()),
+            drive.folder.clone().unwrap_or_else(|| "-".to_owned()),
+            drive_state(drive),
+            ByteSize::bytes(drive.capacity).to_string(),
+            used,
+            free,
+            usable,
+            reclaimable,
+            drive.shards.to_string(),
+            format!("{} times", drive.generation),
+            drive.scrub.as_ref().map_or("-".to_owned(), scrubbed),
+            drive.label.clone().unwrap_or_else(|| "-".to_owned()),
             bay,
             serial,
             model,
-            drive.folder.clone().unwrap_or_else(|| "-".to_owned()),
-            drive_state(drive),
             drive.health.map_or("-".to_owned(), |health| {
                 format!(
                     "wear {} %, spare {} %, {} C, {}",
@@ -310,15 +319,6 @@ pub(crate) fn drives(drives: &[Drive]) -> String {
                     )
                 )
             }),
-            ByteSize::bytes(drive.capacity).to_string(),
-            used,
-            free,
-            usable,
-            reclaimable,
-            drive.shards.to_string(),
-            format!("{} times", drive.generation),
-            drive.scrub.as_ref().map_or("-".to_owned(), scrubbed),
-            drive.label.clone().unwrap_or_else(|| "-".to_owned()),
             why(drive),
         ]);
     }

@@ -45,7 +45,10 @@ pub(crate) async fn run(args: JoinArgs) -> Result<()> {
     let host = Host::inspect(args.host, false, &flags)?;
     let (admission, local) = enrolment::redeem(&token, &[]).await?;
     // An interrupted command has chosen the chain already, and a replacement keeps its own.
-    let chain = choose_chain(&admission.chains, args.chain, args.after);
+    let chain = match choose_chain(&admission.chains, args.chain, args.after) {
+        Err(error) if host.is_configured() && args.after.is_some() => return Err(error),
+        chosen => chosen,
+    };
     let membership = Membership {
         token: admission.token.parse()?,
         credentials: RootCredentials::new(admission.root_user, admission.root_password)?,

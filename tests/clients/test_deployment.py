@@ -364,7 +364,7 @@ def test_an_interrupted_join_neither_creates_a_cluster_nor_adopts_a_foreign_driv
     first.run("systemctl stop enfilade")
     shutil.copytree(first.path("/mnt/nvme0"), host.path("/mnt/nvme9"), dirs_exist_ok=True)
     start_service(first)
-    assert "/mnt/nvme9 is a drive of another enclosure" in host.fail(network.join_command())
+    assert "of enclosure 1 on jbof1): it is in service there" in host.fail(network.join_command())
 
 
 def restart_after_each_loss(host, enclosures):
@@ -432,7 +432,7 @@ def test_a_host_that_loses_its_place_in_the_chain_says_so(network):
     slow.launch(join)
     wait_for(lambda: slow.service("ActiveState") == "activating")
     network.join("--after 1")
-    assert "pass --after 2" in refused(late, join)
+    assert "Pass --after 2" in refused(late, join)
     slow.run("touch /run/go")
     assert slow.launched.wait(TIMEOUT) == 0
     assert "another enclosure joined behind enclosure 1" in (slow.folder / "stdout").read_text()

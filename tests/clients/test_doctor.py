@@ -152,7 +152,8 @@ def test_a_stopped_node_is_named_and_its_host_tells_why_it_cannot_start(processe
     assert known["folder"] == str(path.parent / "drives/0")
 
     processes.admin("enclosure", "stop", "3")
-    [silent] = failures(of_cluster(processes))
+    [unwritable, silent] = failures(of_cluster(processes))
+    assert "class STANDARD cannot take writes" in unwritable["problem"]
     assert (silent["check"], silent["subjects"]) == ("nodes", ["enclosure 3"])
     listed = json.loads(processes.admin("drive", "list", "--json"))[2]
     assert (listed["host"], listed["folder"]) == (HOST, known["folder"])
@@ -181,7 +182,7 @@ def test_a_drive_that_vanishes_is_a_failure_and_keeps_its_folder_in_the_table(pr
     shutil.rmtree(drive["folder"])
     cluster.wait_for(lambda: matching(of_cluster(processes), "does not find the drive"))
     lost = find(of_cluster(processes), "does not find the drive")
-    assert lost["subjects"] == [f"drive {drive['id']} of enclosure 2"]
+    assert lost["subjects"] == [f"drive {drive['id']} (slot 0 of enclosure 2 on {HOST})"]
     assert json.loads(processes.admin("drive", "list", "--json"))[1]["folder"] == drive["folder"]
 
 
