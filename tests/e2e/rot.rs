@@ -31,14 +31,12 @@ pub(crate) async fn is_repaired_under_a_running_cluster() {
     let logs = longest_volume(&cluster.data());
     assert_eq!(logs.len(), 6);
     for (member, log) in (0u64..).zip(&logs) {
-        let degraded = metric(cluster.admin, DEGRADED).await;
-        let rebuilt = metric(cluster.admin, REBUILT).await;
-        flip(log, 100_000 + member * 70_000);
-        assert!(get(&client, "rot", "object").await == body);
+        let mut offsets = (100_000 + member * 70_000..2_100_000).step_by(420_000);
         if member < 4 {
-            assert!(metric(cluster.admin, DEGRADED).await > degraded, "{member}");
-            eventually(|| async { metric(cluster.admin, REBUILT).await > rebuilt }).await;
-            cluster.await_health(true).await;
+            while !reader_finds(&cluster, (log, offsets.next().unwrap()), &body).await {}
+        } else {
+            flip(log, offsets.next().unwrap());
+            assert!(get(&client, "rot", "object").await == body);
         }
     }
     let degraded = metric(cluster.admin, DEGRADED).await;
@@ -61,6 +59,23 @@ pub(crate) async fn is_repaired_under_a_running_cluster() {
     assert!(get(&cluster.client(), "rot", "object").await == body);
     cluster.await_health(true).await;
     cluster.stop().await;
+}
+
+/// Flips a bit, and reads until it is repaired. Returns `false` if the fault was reported so late
+/// that the reader had decoded the stripe from parity already.
+async fn reader_finds(cluster: &Cluster, (log, offset): (&Path, u64), body: &[u8]) -> bool {
+    let degraded = metric(cluster.admin, DEGRADED).await;
+    let faults = metric(cluster.admin, FAULTS).await;
+    let rebuilt = metric(cluster.admin, REBUILT).await;
+    flip(log, offset);
+    eventually(|| async {
+        assert!(get(&cluster.client(), "rot", "object").await == body);
+        metric(cluster.admin, REBUILT).await > rebuilt
+    })
+    .await;
+    assert!(metric(cluster.admin, DEGRADED).await > degraded);
+    cluster.await_health(true).await;
+    metric(cluster.admin, FAULTS).await > faults
 }
 
 /// The logs of the volume that has the longest, by member.
