@@ -121,7 +121,11 @@ def test_six_hosts_form_a_cluster_and_a_seventh_joins_under_load(network):
         public = [host.folder / "stderr", host.path("/etc/enfilade/node.toml")]
         for text in [host.output, host.journal(), *(file.read_text() for file in public)]:
             assert cluster_token not in text and first.keys()[1] not in text
-        assert host.run("ps -o user= -C enfilade") == "enfilade\n"
+        running = host.run("ps -o user=,args= -C enfilade").splitlines()
+        assert sorted(line.split()[:3:2] for line in running) == [
+            ["enfilade", "node"],
+            ["root", "drive"],
+        ]
         assert (host.service("ActiveState"), host.service("NRestarts")) == ("active", "0")
         assert foreign_files(host) == ""
 
