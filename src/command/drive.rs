@@ -25,6 +25,8 @@ pub(crate) enum DriveCommand {
     Add(service_drive::AddArgs),
     /// Prepares a drive on this host, and puts it in the place of a failed one.
     Replace(service_drive::ReplaceArgs),
+    /// Unmounts a drive, and removes it from this host's configuration and /etc/fstab.
+    Release(service_drive::ReleaseArgs),
     /// Remounts and reserves this host's drives, reads their health and switches their LEDs.
     ///
     /// The unit enfilade-drives runs this as root, so that the node needs no privileges.
@@ -49,6 +51,7 @@ pub(crate) async fn run(command: DriveCommand) -> Result<()> {
         DriveCommand::Admin(command) => drive::run(command).await,
         DriveCommand::Add(args) => service_drive::add(&args).await,
         DriveCommand::Replace(args) => service_drive::replace(&args).await,
+        DriveCommand::Release(args) => service_drive::release(&args),
         DriveCommand::Watch(args) => watch::run(&args).await,
         DriveCommand::RebuildIndex(args) => {
             let rebuild = tokio::task::spawn_blocking(move || rebuild_index(&args));

@@ -90,7 +90,7 @@ pub(super) struct Membership {
     pub(super) joining: Option<Joining>,
 }
 
-/// What a host knows of the cluster that it joins.
+/// The cluster that a host joins.
 pub(super) struct Joining {
     pub(super) token: JoinToken,
     pub(super) enclosures: Vec<model::Enclosure>,

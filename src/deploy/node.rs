@@ -10,6 +10,7 @@ use enfilade_admin::client::AdminClient;
 use enfilade_cli::commands::signer;
 use enfilade_core::file_lock::FileLock;
 use enfilade_host::files::{self, Secrecy};
+use enfilade_host::hardware::Sysfs;
 use enfilade_host::layout::{DATA_DEFAULT, Layout};
 use enfilade_host::lock;
 use enfilade_host::settings::{DrivesConfig, NodeConfig};
@@ -158,26 +159,60 @@ impl LocalNode {
             return Ok(true);
         }
         if self.is_managed() {
-            let edited = self.edit(folder, id, old);
+            let edited = self.edit(|text| with_drive(text, &folder.to_string_lossy(), id, old));
             edited
                 .with_context(|| format!("cannot enter drive {id} in {}", self.path.display()))?;
         }
         Ok(self.is_managed())
     }
 
+    /// The configured drive with this UUID, folder or serial number.
+    pub(super) fn find(&self, name: &str) -> Result<(DriveId, &Path)> {
+        let (mounts, path) = (Mounts::read()?, std::path::absolute(name)?);
+        let serial = |folder| Sysfs::default().describe(mounts.at(folder)?.device)?.serial;
+        let found = self.drives.drives.iter().filter(|drive| {
+            name.parse().is_ok_and(|id: DriveId| id == drive.uuid)
+                || drive.folder == path
+                || serial(&drive.folder).is_some_and(|it| it.eq_ignore_ascii_case(name))
+        });
+        match found.collect::<Vec<_>>()[..] {
+            [drive] => Ok((drive.uuid, &drive.folder)),
+            _ => bail!(
+                "{name:?} is not exactly one of the drives in {}; run the command on the drive's \
+                 host, with its UUID",
+                self.path.display()
+            ),
+        }
+    }
+
+    /// Makes this host forget a drive, so that nothing mounts it again. Its content stays. The
+    /// configuration changes last, so that an interrupted call can be repeated.
+    pub(super) fn release(&self, id: DriveId, folder: &Path) -> Result<()> {
+        self.ensure_editable(folder)?;
+        let is_mounted = Mounts::read()?.at(folder).is_some();
+        if is_mounted {
+            // Not lazily: another host may mount the drive next.
+            run(program("umount").arg(folder), "mount")
+                .context("remove the drive from the cluster, or stop the node")?;
+        } else if FileDrive::look(folder).is_some_and(|found| found.drive == id) {
+            FileDrive::open(folder, id)
+                .context("remove the drive from the cluster, or stop the node")?;
+        }
+        if Mounts::read()?.entry(folder).is_some() {
+            Fstab::lock(Path::new(FSTAB))?.retire(folder)?;
+            let _ = run(program("systemctl").arg("daemon-reload"), "systemd");
+        }
+        self.edit(|text| without_drive(text, id))
+    }
+
     /// Replaces the file, and keeps its comments, owner and mode.
-    fn edit(&self, folder: &Path, id: DriveId, old: Option<DriveId>) -> Result<()> {
+    fn edit(&self, change: impl FnOnce(&str) -> Result<String>) -> Result<()> {
         let path = self.path.canonicalize()?;
         let lock = fs::File::open(path.parent().unwrap_or(&path))?;
         lock.lock()?;
         let _lock = FileLock::new(lock);
         let (before, text) = (path.metadata()?, files::read_if_there(&path)?);
-        let text = with_drive(
-            &text.unwrap_or_default(),
-            &folder.to_string_lossy(),
-            id,
-            old,
-        )?;
+        let text = change(&text.unwrap_or_default())?;
         let new = path.with_extension("new");
         files::replace(&new, text.as_bytes(), Secrecy::Secret)?;
         NodeConfig::load(&new)?;
@@ -197,13 +232,7 @@ fn with_drive(text: &str, folder: &str, id: DriveId, old: Option<DriveId>) -> Re
         *drives = toml_edit::value(toml_edit::Array::new());
     }
     let entries = || (0..).map_while(|index| drives.get(index));
-    let has = |entry: &Item, id| {
-        entry
-            .get("uuid")
-            .and_then(Item::as_str)
-            .and_then(|it| it.parse().ok())
-            == id
-    };
+    let has = |entry: &Item, id| uuid_of(entry) == id;
     let place = entries().position(|entry| has(entry, Some(id)));
     let place = place.or_else(|| entries().position(|entry| old.is_some() && has(entry, old)));
     let is_at = |entry: &Item| entry.get("folder").and_then(Item::as_str) == Some(folder);
@@ -226,6 +255,22 @@ fn with_drive(text: &str, folder: &str, id: DriveId, old: Option<DriveId>) -> Re
         (None, _) => bail!("`drives` in [node] is not a list"),
     }
     Ok(document.to_string())
+}
+
+fn without_drive(text: &str, id: DriveId) -> Result<String> {
+    let mut document: DocumentMut = text.parse()?;
+    let drives = &mut document["node"]["drives"];
+    let mut entries = (0..).map_while(|index| drives.get(index));
+    match (entries.position(|it| uuid_of(it) == Some(id)), drives) {
+        (Some(place), Item::ArrayOfTables(tables)) => drop(tables.remove(place)),
+        (Some(place), Item::Value(Value::Array(array))) => drop(array.remove(place)),
+        _ => {}
+    }
+    Ok(document.to_string())
+}
+
+fn uuid_of(entry: &Item) -> Option<DriveId> {
+    entry.get("uuid")?.as_str()?.parse().ok()
 }
 
 /// Creates a client for the admin port in a node's configuration.
@@ -283,6 +328,8 @@ mod tests {
                 [("/c".into(), three, true), ("/b\"".into(), two, false)]
             );
             assert!(replaced.starts_with("# kept\n"), "{replaced}");
+            assert_eq!(without_drive(&added, two).unwrap(), text);
+            assert_eq!(without_drive(&text, two).unwrap(), text);
         }
         assert!(
             with_drive("[node]\n", "/a", one, None)

@@ -1,5 +1,5 @@
-//! `enfilade drive add` and `drive replace`: prepare a drive on the host of a running node, and
-//! enter it in the node's configuration, which the node rereads.
+//! `enfilade drive add`, `drive replace` and `drive release`: change the drives on the host of a
+//! node, and in the node's configuration, which the node rereads.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -65,6 +65,31 @@ pub(crate) struct ReplaceArgs {
     config: Option<PathBuf>,
     #[command(flatten)]
     admin: AdminArgs,
+}
+
+/// Flags of `drive release`.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct ReleaseArgs {
+    /// UUID, mount point or serial number of the drive.
+    drive: String,
+    /// Configuration of the drive's node.
+    #[arg(long, value_name = "FILE", default_value = CONFIG_DEFAULT)]
+    config: PathBuf,
+}
+
+/// `enfilade drive release`. It does not ask the cluster, so the node may be stopped.
+///
+/// # Errors
+/// When the drive is in use, in which case nothing has changed.
+pub(crate) fn release(args: &ReleaseArgs) -> Result<()> {
+    let node = LocalNode::load(&args.config)?;
+    let (id, folder) = node.find(&args.drive)?;
+    let name = format!("drive {id} at {}", folder.display());
+    let released = node.release(id, folder);
+    released.with_context(|| format!("cannot release {name}"))?;
+    say(&format!(
+        "{name} is released: this host will not mount it again, and its content is unchanged\n"
+    ))
 }
 
 /// `enfilade drive add`. The node need not run, and its cluster need not exist yet.

@@ -16,6 +16,7 @@ use enfilade_host::hardware::service::{self, Request, Response, SOCKET};
 use enfilade_host::hardware::{DeviceHealth, Sysfs};
 use enfilade_host::lock::FolderLock;
 use enfilade_host::settings::NodeConfig;
+use enfilade_placement::DriveId;
 use parking_lot::Mutex;
 use rustix::io::Errno;
 use tokio::net::UnixListener;
@@ -25,6 +26,7 @@ use super::CONFIG_DEFAULT;
 use super::drives::device::{program, run as run_program};
 use super::drives::mounts::{Entry, Mounts};
 use super::drives::sharing::reserve;
+use super::node::LocalNode;
 use super::owner::Owner;
 use crate::role::backups::drive_folders;
 
@@ -63,7 +65,7 @@ pub(crate) async fn run(args: &WatchArgs) -> Result<()> {
     let mut config = NodeConfig::load(&args.config)?;
     let (_lock, listener) = listen().with_context(|| format!("cannot listen on {SOCKET}"))?;
     let (logs, clock) = (Logs::default(), Env::real().clock);
-    tokio::spawn(answer(listener, Arc::clone(&logs)));
+    tokio::spawn(answer(listener, Arc::clone(&logs), args.config.clone()));
     let mut drives: BTreeMap<PathBuf, JoinHandle<Watched>> = BTreeMap::new();
     let (mut connecting, mut connect_at) = (None::<JoinHandle<()>>, Duration::ZERO);
     loop {
@@ -119,27 +121,39 @@ fn listen() -> Result<(FolderLock, UnixListener)> {
 }
 
 /// Serves one request at a time.
-async fn answer(listener: UnixListener, logs: Logs) {
+async fn answer(listener: UnixListener, logs: Logs, config: PathBuf) {
     loop {
         let Ok((mut stream, _)) = listener.accept().await else {
             tokio::time::sleep(PERIOD).await;
             continue;
         };
         let exchange = async {
-            let response: Response = match service::receive(&mut stream).await? {
+            let request = service::receive(&mut stream).await?;
+            let (logs, config) = (Arc::clone(&logs), config.clone());
+            let respond = move || match request {
                 Request::Health => Ok(logs.lock().values().copied().collect()),
                 Request::Locate { bay, on } => {
-                    let switch = move || Sysfs::default().set_led(&bay, on);
-                    let switched = env::spawn_blocking(switch).await?;
-                    switched
-                        .map(|()| BTreeMap::new())
-                        .map_err(|error| format!("{error:#}"))
+                    Sysfs::default().set_led(&bay, on).map(|()| BTreeMap::new())
                 }
+                Request::Moved(drive) => release(&config, drive).map(|()| BTreeMap::new()),
             };
+            let response = env::spawn_blocking(respond).await?;
+            let response: Response = response.map_err(|error| format!("{error:#}"));
             service::send(&mut stream, &response).await
         };
         let _ = tokio::time::timeout(service::TIMEOUT, exchange).await;
     }
+}
+
+/// A drive that is mounted stays: it may be on its way to this enclosure.
+fn release(config: &Path, drive: DriveId) -> Result<()> {
+    let (node, mounts) = (LocalNode::load(config)?, Mounts::read()?);
+    let is_away = |it: &&PathBuf| mounts.at(it).is_none() && mounts.entry(it).is_some();
+    if let Some(folder) = node.folder_of(drive).filter(is_away) {
+        node.release(drive, folder)?;
+        tracing::info!(%drive, "released a drive that has moved to another enclosure");
+    }
+    Ok(())
 }
 
 /// Connects to the listed targets. The kernel gives one up after its `ctrl_loss_tmo`.
@@ -157,7 +171,7 @@ fn connect() {
     }
 }
 
-/// What is known about one drive folder.
+/// The state of one drive folder.
 #[derive(Default)]
 struct Watched {
     /// The device that was last seen mounted and working, with its plug count. If it is no longer

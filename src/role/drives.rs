@@ -11,6 +11,7 @@ use enfilade_core::api::MetadataClient;
 use enfilade_core::api::restore::FIRST_LIFE;
 use enfilade_core::api::root::RootView;
 use enfilade_core::env::Env;
+use enfilade_host::hardware::service::{self, Request};
 use enfilade_host::limits::Limits;
 use enfilade_host::settings::{DriveConfig, DrivesConfig, NodeConfig};
 use enfilade_host::transport::Transport;
@@ -178,14 +179,20 @@ impl Node {
         })
     }
 
-    /// Serves the drives that are added to the configuration file. Other changes need a restart.
+    /// Serves the drives that are added to the configuration file, and has those removed from it
+    /// that another enclosure serves now. Other changes need a restart.
     pub(crate) async fn follow_config(node: Option<&Self>) -> Infallible {
         let Some((node, file)) = node.and_then(|node| Some((node, node.config.as_ref()?))) else {
             return std::future::pending().await;
         };
-        let mut seen = None;
+        let (mut seen, mut listed) = (None, Vec::new());
         loop {
             tokio::time::sleep(CONFIG_POLL).await;
+            for drive in listed.iter().filter(|drive| node.has_moved(**drive)) {
+                if let Err(error) = service::ask(&Request::Moved(*drive)).await {
+                    tracing::debug!(%drive, %error, "cannot release a drive; will retry");
+                }
+            }
             let version = file
                 .metadata()
                 .ok()
@@ -197,6 +204,8 @@ impl Node {
                 Ok(config) => {
                     let specs = config.node.iter().flat_map(|it| sources(it, None).specs);
                     specs.for_each(|spec| node.agent.add_drive(spec));
+                    let drives = config.node.iter().flat_map(|it| &it.drives);
+                    listed = drives.map(|drive| drive.uuid).collect();
                 }
                 Err(error) => {
                     let error = format!("{error:#}");
@@ -204,6 +213,12 @@ impl Node {
                 }
             }
         }
+    }
+
+    fn has_moved(&self, drive: DriveId) -> bool {
+        let (view, own) = (self.view(), self.service.identity().enclosure);
+        let known = view.borrow().topology.drives.get(&drive).cloned();
+        known.is_some_and(|known| known.enclosure != own && known.state.is_served())
     }
 
     pub(crate) fn service(&self) -> &Arc<StorageNode> {

@@ -3,15 +3,14 @@
 The cluster's drives are folders, so the tests add hardware to the responses of the admin API.
 """
 
-import json
-import os
 import re
 import shlex
 import time
 from urllib.parse import parse_qs, urlsplit
 
-import pytest
+import test_console_cluster
 from playwright.sync_api import expect
+from test_console_cluster import query
 
 import cluster
 
@@ -31,20 +30,7 @@ PREDICTION = {
 EVENTS = re.compile(r"/admin/v1/events\?")
 
 
-@pytest.fixture(scope="module")
-def server(clean_environment, tmp_path_factory):
-    folder = tmp_path_factory.mktemp("console-hardware")
-    with cluster.start(folder, "--drives", "2", "--drive-capacity", "256MiB") as server:
-        s3 = server.client("s3")
-        s3.create_bucket(Bucket="data")
-        for number in range(8):
-            s3.put_object(Bucket="data", Key=str(number), Body=os.urandom(1 << 20))
-        yield server
-    cluster.remove(folder)
-
-
-def query(server, *command):
-    return json.loads(server.admin(*command, "--json"))
+server = test_console_cluster.server
 
 
 def mock_drives(console, *bays):

@@ -218,3 +218,53 @@ def test_the_drive_service_mounts_a_dead_file_system_again(enclosure):
         wait_for(is_back)
         enclosure.s3("get", "kept")
         assert "bay is unknown" in enclosure.attempt("drive", "locate", drive["id"]).stderr
+
+
+def test_a_removed_drive_is_released_and_one_in_service_is_not(enclosure):
+    host = enclosure.host
+    config = host.path("/etc/enfilade/node.toml")
+    with enclosure.create(5):
+        enclosure.s3("put", "kept")
+        wait_for(lambda: all(drive["hardware"] for drive in enclosure.json("drive", "list")))
+        drive = enclosure.json("drive", "list")[0]
+        before = (host.fstab.read_text(), config.read_text())
+        assert "stop the node" in enclosure.attempt("drive", "release", drive["id"]).stderr
+        assert "not exactly one" in enclosure.attempt("drive", "release", "/mnt").stderr
+        assert (host.fstab.read_text(), config.read_text()) == before
+        enclosure.json("drive", "drain", drive["id"])
+        wait_for(lambda: enclosure.attempt("drive", "remove", drive["id"]).returncode == 0)
+        wait_for(lambda: enclosure.attempt("drive", "release", drive["folder"]).returncode == 0)
+        assert drive["folder"] not in host.run("findmnt", "--fstab") + host.run("findmnt", "--list")
+        assert drive["id"] not in config.read_text()
+    with enclosure.node():
+        wait_for(lambda: enclosure.attempt("status", "--check").returncode == 0)
+        assert len(enclosure.json("drive", "list")) == 4
+        enclosure.s3("get", "kept")
+
+
+def test_the_old_host_releases_a_drive_that_has_moved(enclosure):
+    host = enclosure.host
+    config, second = host.path("/etc/enfilade/node.toml"), ("--config", "/mnt/two/node.toml")
+    flags = "--address 127.0.0.1 --s3-port 0 --admin-port 9101 --meta-port 7101 --data-port 7102"
+    flags += " --state /mnt/state --allow-folders --drives /mnt/own"
+    for folder in ("/mnt/own", "/mnt/moved"):
+        host.path(folder).mkdir()
+    with enclosure.create(4), enclosure.serve(enclosure.line("drive", "watch")):
+        enclosure.s3("put", "kept")
+        wait_for(lambda: all(drive["hardware"] for drive in enclosure.json("drive", "list")))
+        drive, pulled = enclosure.json("drive", "list")[:2]
+        token = enclosure.json("cluster", "token", "join")["token"]
+        with enclosure.serve(enclosure.line("join", token, *second, *flags.split())):
+            wait_for(lambda: len(enclosure.json("drive", "list")) == 5)
+            for one in (pulled, drive):
+                enclosure.kill_drive(one)
+                wait_for(lambda one=one: one["folder"] not in host.run("findmnt", "--list"))
+            # Until the node lets go, the kernel hands out the dead file system again.
+            device = drive["hardware"]["device"]
+            wait_for(lambda: not os.path.exists(f"/sys/fs/xfs/{os.path.basename(device)}"))
+            host.run("mount", device, "/mnt/moved")
+            assert enclosure.json("drive", "add", "/mnt/moved", *second)["drive"] == drive["id"]
+            wait_for(lambda: drive["id"] not in config.read_text())
+            mounts = host.run("findmnt", "--fstab")
+            assert drive["folder"] not in mounts
+            assert pulled["folder"] in mounts and pulled["id"] in config.read_text()

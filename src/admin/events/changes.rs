@@ -19,7 +19,7 @@ use crate::status::word;
 /// The time for fetching the details of a change. Without them, it is still recorded.
 const DETAILS_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What is true of a subject now, by the text that is recorded when that ends.
+/// The current conditions of a subject, by the text that is recorded when each ends.
 type Conditions = BTreeMap<&'static str, (EventSeverity, String)>;
 
 /// The end of the condition that every drive and enclosure has.

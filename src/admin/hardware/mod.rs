@@ -1,4 +1,4 @@
-//! What the cluster knows about the devices of its drives. Each node looks at its own (`local`),
+//! The inventory of the devices beneath the drives. Each node looks at its own (`local`),
 //! and records them in a document, so that a dead drive or host can still be named.
 
 pub(crate) mod local;
@@ -24,7 +24,7 @@ struct EnclosureRecord {
     drives: Vec<DriveRecord>,
 }
 
-/// What is remembered of a drive.
+/// The stored description of a drive.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct DriveRecord {
     pub(crate) id: DriveId,

@@ -185,7 +185,8 @@ impl<'a> Formatter<'a> {
         ensure!(
             is_guarded || !is_adopted,
             "its target offers no reservations, so its former host may still be writing to it; \
-             switch that host off, mount the device yourself, and list its mount point"
+             switch that host off or run `enfilade drive release` there, mount the device \
+             yourself, and list its mount point"
         );
         let mut stage = Stage::of(device, &Mounts::read()?, self.root)?;
         ensure!(

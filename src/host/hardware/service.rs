@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow};
+use enfilade_placement::DriveId;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -20,7 +21,7 @@ pub const TIMEOUT: Duration = Duration::from_secs(5);
 
 const MESSAGE_MAX: u64 = 1 << 20;
 
-/// What a node may ask for.
+/// A request of the node.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Request {
@@ -28,6 +29,8 @@ pub enum Request {
     Health,
     /// Switches the LED of a bay, and yields no logs.
     Locate { bay: String, on: bool },
+    /// Another enclosure serves this drive now. Releases it, unless it is mounted here.
+    Moved(DriveId),
 }
 
 /// Health logs by the device number of the file system, or an error.

@@ -1,4 +1,4 @@
-//! What the kernel says about block devices. Nothing here sends a command to a device.
+//! Block device attributes from sysfs. Nothing here sends a command to a device.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;

@@ -64,7 +64,7 @@ fn supervise() {
     }
 }
 
-/// What the child needs to know.
+/// The parent process, as the child sees it.
 struct Parent {
     process: c_long,
     /// The thread that waits for the child, and so ends only with the process.

@@ -31,8 +31,8 @@ pub struct EnclosureList {
 pub struct StopVerdict {
     /// Whether reads and writes would go on.
     pub ok: bool,
-    /// What would become unavailable.
+    /// The data and services that would become unavailable.
     pub reasons: Vec<String>,
-    /// What would survive no further failure.
+    /// The data and services that would survive no further failure.
     pub warnings: Vec<String>,
 }

@@ -1,4 +1,4 @@
-//! What a technician is told about drives, and about stopping enclosures.
+//! Status messages about drives, and about stopping enclosures.
 
 use enfilade_host::hardware::Device;
 

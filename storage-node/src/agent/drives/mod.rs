@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
+use enfilade_core::api::root::RootRefusal;
 use enfilade_core::env;
 use enfilade_placement::{DriveId, DriveState, Generation};
 use futures::future::join_all;
@@ -197,6 +198,10 @@ pub(super) async fn keep(context: Arc<Context>, worker: Arc<DriveWorker>) {
                 Some(state) => {
                     refused(&context, spec, (state, &error), &mut told);
                     worker.mark_tried();
+                    // A removal is permanent, and further attempts would keep the mount busy.
+                    if matches!(error, AttachError::Refused(RootRefusal::Removed(_))) {
+                        return context.stop.cancelled().await;
+                    }
                     match state {
                         // Rescanning is cheap, and the drive may have been plugged in.
                         DriveState::Gone | DriveState::Foreign => settings.rescan_interval,
@@ -327,6 +332,11 @@ async fn follow(context: &Context, engine: &Arc<Engine>, generation: Generation)
         }
         if let Some(reason) = context.attached_since(engine.id(), generation) {
             return DetachReason::Lost(DriveState::Foreign, reason);
+        }
+        // An attachment waits until the view lists the drive.
+        if !context.view().topology.drives.contains_key(&engine.id()) {
+            let reason = "the drive was removed from the cluster".to_owned();
+            return DetachReason::Lost(DriveState::Gone, reason);
         }
         let now = context.now();
         if let Some(done) = probing.take_if(|probing| probing.task.is_finished()) {
