@@ -616,6 +616,17 @@ groups:
             Bring enclosures back, and check that you have a current key backup.
           runbook_url: docs/operations/alerts.md#enfiladekeyunderreplicated
 
+      - alert: EnfiladeVaultFailing
+        expr: enfilade_vault_failing > 0
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} cannot use Vault or renew its token"
+          description: >-
+            Objects with Vault's keys may be unavailable. `enfilade status` gives the cause.
+          runbook_url: docs/operations/alerts.md#enfiladevaultfailing
+
       - alert: EnfiladeClassBelowIntent
         expr: min by (job, class) (enfilade_class_intent_met) == 0
         for: 30m

@@ -1004,6 +1004,30 @@ tests:
         alertname: EnfiladeAuditLinesDropped
         exp_alerts: []
 
+  - name: a failing Vault alarms after 2 minutes, and a passing fault does not
+    interval: 1m
+    input_series:
+      - series: 'enfilade_vault_failing{job="enfilade", instance="a"}'
+        values: "0 1x4 0x2"
+      - series: 'enfilade_vault_failing{job="enfilade", instance="b"}'
+        values: "0x3 1 0x3"
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: EnfiladeVaultFailing
+        exp_alerts: []
+      - eval_time: 4m
+        alertname: EnfiladeVaultFailing
+        exp_alerts:
+          - exp_labels: {severity: warning, job: enfilade, instance: a}
+            exp_annotations:
+              summary: "a cannot use Vault or renew its token"
+              description: >-
+                Objects with Vault's keys may be unavailable. `enfilade status` gives the cause.
+              runbook_url: docs/operations/alerts.md#enfiladevaultfailing
+      - eval_time: 7m
+        alertname: EnfiladeVaultFailing
+        exp_alerts: []
+
   - name: a key with too few holders alarms after 10 minutes
     interval: 1m
     input_series:
