@@ -178,6 +178,11 @@ impl Context for CallerContext<'_> {
             "aws:principalaccount" => profile.map_or("anonymous", |p| &p.account),
             "aws:principalarn" => &profile?.principal_arn,
             "aws:principalisawsservice" => profile.map(|_| "false")?,
+            "aws:viaawsservice" => profile.map(|_| "false")?,
+            // As on AWS, only temporary credentials have this key.
+            "aws:multifactorauthpresent" => {
+                profile?.session_keys.values().next().map(|_| "false")?
+            }
             "aws:username" => {
                 let is_user =
                     |p: &&Profile| matches!(p.kind, CallerKind::User | CallerKind::AccountOwner);

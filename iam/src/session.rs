@@ -17,6 +17,9 @@ pub const CLAIMS: [&str; 7] = [
     "preferred_username",
 ];
 
+/// A further claim, from cluster level 3.
+pub const ROLES_CLAIM: &str = "roles";
+
 /// The content of a session token.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]

@@ -10,6 +10,7 @@ use time::format_description::well_known::Iso8601;
 use time::{Date, OffsetDateTime};
 
 use super::PolicyError;
+use super::budget::Budget;
 use super::json::Json;
 use super::pattern::Template;
 use super::vocabulary::{AUDIENCE_KEYS, canonical_key};
@@ -18,7 +19,7 @@ use crate::Context;
 /// One operator applied to one key.
 #[derive(Clone, Debug)]
 pub(super) struct Condition {
-    key: String,
+    pub(super) key: String,
     operator: Operator,
     operands: Vec<Operand>,
 }
@@ -172,15 +173,19 @@ impl Operand {
         operand.ok_or_else(|| format!("{text:?} is not {expected}"))
     }
 
-    fn matches(&self, value: &str, context: &dyn Context) -> bool {
+    fn matches(&self, value: &str, context: &dyn Context, budget: &Budget) -> bool {
         match self {
-            Self::Text(text) => text.resolve(context).is_some_and(|p| p.matches(value)),
+            Self::Text(text) => text
+                .resolve(context, budget)
+                .is_some_and(|p| p.matches(value, budget)),
+            // The others may read the whole value.
+            _ if !budget.charge(1 + value.len() / 4) => false,
             Self::TextIgnoringCase(text) => text
-                .resolve(context)
+                .resolve(context, budget)
                 .is_some_and(|p| p.equals_ignoring_case(value)),
             Self::Arn(arn) => arn
-                .resolve(context)
-                .is_some_and(|pattern| arn.text() == "*" || pattern.matches_arn(value)),
+                .resolve(context, budget)
+                .is_some_and(|pattern| arn.text() == "*" || pattern.matches_arn(value, budget)),
             Self::Number(limit, accept) => number(value)
                 .and_then(|n| n.partial_cmp(limit))
                 .is_some_and(accept),
@@ -203,15 +208,16 @@ impl Operand {
 }
 
 impl Condition {
-    pub(super) fn holds(&self, context: &dyn Context) -> bool {
+    pub(super) fn holds(&self, context: &dyn Context, budget: &Budget) -> bool {
         let Operator {
             test,
             negated,
             if_exists,
             quantifier,
         } = self.operator;
-        let values = context.values(&self.key).unwrap_or_default();
-        let matches = |value: &str| self.operands.iter().any(|o| o.matches(value, context));
+        let values = budget.values(context, &self.key).unwrap_or_default();
+        let operands = || self.operands.iter().take_while(|_| !budget.is_spent());
+        let matches = |value: &str| operands().any(|o| o.matches(value, context, budget));
         if matches!(test, Test::Null) {
             return matches(if values.is_empty() { "true" } else { "false" });
         }
@@ -261,10 +267,12 @@ impl Condition {
     }
 }
 
+/// With `any_key`, the statement concerns only other services, whose keys are not known here.
 pub(super) fn parse(
     block: &Json,
     field: &str,
     variables: bool,
+    any_key: bool,
 ) -> Result<Vec<Condition>, PolicyError> {
     let mut conditions = Vec::new();
     for (name, keys) in block.members(field)? {
@@ -276,7 +284,8 @@ pub(super) fn parse(
             return Err(PolicyError::new(&field, "must not be empty"));
         }
         for (name, values) in keys {
-            let key = canonical_key(name).ok_or_else(|| {
+            let key = canonical_key(name).or_else(|| any_key.then(|| name.clone()));
+            let key = key.ok_or_else(|| {
                 PolicyError::new(&field, format!("unknown condition key {name:?}"))
             })?;
             let field = format!("{field}.{}", name.escape_debug());

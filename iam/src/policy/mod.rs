@@ -3,19 +3,23 @@
 //! Parsing is strict. A field, action, operator or condition key that would be ignored could turn a
 //! denial into a grant, so it is refused with its position.
 
+mod budget;
 mod condition;
 mod json;
 mod parse;
 mod pattern;
 mod principal;
+mod review;
 mod vocabulary;
 
 use std::sync::Arc;
 
+use budget::Budget;
 use condition::Condition;
 use pattern::{Pattern, Template};
 use principal::Principal;
 pub(crate) use principal::Reach;
+pub use review::Place;
 pub use vocabulary::{canonical_key, is_action};
 
 use crate::caller::CallerContext;
@@ -66,9 +70,24 @@ struct Statement {
     sid: Option<Arc<str>>,
     allows: bool,
     principals: Option<Selector<Principal>>,
-    actions: Selector<Pattern>,
+    actions: Selector<Action>,
     resources: Option<Selector<Template>>,
     conditions: Vec<Condition>,
+}
+
+#[derive(Clone, Debug)]
+struct Action {
+    text: String,
+    /// In lower case.
+    pattern: Pattern,
+}
+
+impl Action {
+    /// Whether it belongs to another service, and so matches no request.
+    fn is_foreign(&self) -> bool {
+        let service = self.text.split(':').next().unwrap_or_default();
+        vocabulary::is_other_service(&service.to_ascii_lowercase())
+    }
 }
 
 /// The values of a field such as `Action`, or of its negation, `NotAction`.
@@ -86,7 +105,7 @@ impl<T> Selector<T> {
 
 impl Statement {
     /// How the statement applies to the request, if it does.
-    fn reach(&self, caller: Option<&Caller>, request: &Request) -> Option<Reach> {
+    fn reach(&self, caller: Option<&Caller>, request: &Request, budget: &Budget) -> Option<Reach> {
         let reach = match &self.principals {
             None => Reach::Caller,
             Some(Selector { negated, items }) => {
@@ -105,12 +124,12 @@ impl Statement {
         let context = request.context;
         let covers = |resource: &Template| {
             resource
-                .resolve(context)
-                .is_some_and(|pattern| pattern.matches(request.resource))
+                .resolve(context, budget)
+                .is_some_and(|pattern| pattern.matches(request.resource, budget))
         };
         let applies = self
             .actions
-            .selects(|action| action.matches_lower_case(request.action))
+            .selects(|action| action.pattern.matches_action(request.action))
             && self
                 .resources
                 .as_ref()
@@ -118,7 +137,7 @@ impl Statement {
             && self
                 .conditions
                 .iter()
-                .all(|condition| condition.holds(context));
+                .all(|condition| condition.holds(context, budget));
         applies.then_some(reach)
     }
 }
@@ -215,13 +234,15 @@ impl Policy {
             ..*request
         };
         let is_explicit = |resources: &Selector<Template>| {
-            let is_admin = |item: &Template| item.text().starts_with("arn:enfilade:admin:::");
+            let is_admin = |item: &Template| item.text().starts_with(vocabulary::ADMIN_RESOURCE);
             !resources.negated && resources.items.iter().any(is_admin)
         };
+        let budget = Budget::new();
         self.statements.iter().any(|statement| {
             statement.allows
                 && statement.resources.as_ref().is_some_and(is_explicit)
-                && statement.reach(caller, &request).is_some()
+                && statement.reach(caller, &request, &budget).is_some()
+                && !budget.is_spent()
         })
     }
 
@@ -245,8 +266,18 @@ impl Policy {
             ..*request
         };
         let mut grant: Option<(usize, Reach)> = None;
+        let budget = Budget::new();
         for (index, statement) in self.statements.iter().enumerate() {
-            let Some(reach) = statement.reach(caller, &request) else {
+            let reach = statement.reach(caller, &request, &budget);
+            // The statement, or a later one, may be a denial.
+            if budget.is_spent() {
+                let cause = "which takes too much work to evaluate for this request";
+                let policy = format!("{}, {cause}", self.description).into();
+                let sid = statement.sid.clone();
+                let by = StatementRef::Statement { policy, index, sid };
+                return (Decision::Deny(by), Reach::Caller);
+            }
+            let Some(reach) = reach else {
                 continue;
             };
             if !statement.allows {

@@ -2,7 +2,7 @@
 
 use super::json::Json;
 use super::pattern::{Pattern, Template};
-use super::{MAX_POLICY_LEN, PolicyError, PolicyKind, Selector, Statement};
+use super::{Action, MAX_POLICY_LEN, PolicyError, PolicyKind, Selector, Statement};
 use super::{condition, principal, vocabulary};
 
 const STATEMENT_FIELDS: [&str; 9] = [
@@ -155,10 +155,13 @@ fn statement(
     let actions = fields.selector("Action", |value, at| value.each(at, |s| action(s, kind)))?;
     let resources = match kind {
         PolicyKind::Trust => fields.forbid("Resource", "a trust policy")?,
-        _ => Some(fields.selector("Resource", |v, at| v.each(at, |s| resource(s, variables)))?),
+        _ => Some(fields.selector("Resource", |v, at| {
+            v.each(at, |s| resource(s, kind, variables))
+        })?),
     };
+    let is_foreign = !actions.negated && actions.items.iter().all(Action::is_foreign);
     let conditions = match fields.get("Condition") {
-        Some(block) => condition::parse(block, &fields.field("Condition"), variables)?,
+        Some(block) => condition::parse(block, &fields.field("Condition"), variables, is_foreign)?,
         None => Vec::new(),
     };
     let sid = sid.filter(|sid| !sid.is_empty()).map(Into::into);
@@ -172,7 +175,7 @@ fn statement(
     })
 }
 
-fn action(text: &str, kind: PolicyKind) -> Result<Pattern, String> {
+fn action(text: &str, kind: PolicyKind) -> Result<Action, String> {
     let (services, example): (&[&str], _) = match kind {
         PolicyKind::Identity => (&["s3", "sts", "admin"], "s3:GetObject or admin:Read"),
         PolicyKind::Bucket => (&["s3"], "s3:GetObject"),
@@ -180,25 +183,30 @@ fn action(text: &str, kind: PolicyKind) -> Result<Pattern, String> {
     };
     let lower = text.to_ascii_lowercase();
     let known = lower.split_once(':').is_some_and(|(service, name)| {
+        if kind == PolicyKind::Identity && vocabulary::is_other_service(service) {
+            let is_plain = |c: char| c.is_ascii_alphanumeric() || "*?".contains(c);
+            return !name.is_empty() && name.chars().all(is_plain);
+        }
         let name = Pattern::new(name);
         services.contains(&service)
-            && vocabulary::actions(service).any(|action| name.matches_lower_case(action))
+            && vocabulary::actions(service).any(|action| name.matches_action(action))
     });
     if known || text == "*" {
-        return Ok(Pattern::new(&lower));
+        let (text, pattern) = (text.to_owned(), Pattern::new(&lower));
+        return Ok(Action { text, pattern });
     }
     Err(format!(
         "unknown action {text:?}; expected an action such as {example}"
     ))
 }
 
-fn resource(text: &str, variables: bool) -> Result<Template, String> {
-    let prefixes = ["arn:aws:s3:::", "arn:aws:iam::", "arn:enfilade:admin:::"];
+fn resource(text: &str, kind: PolicyKind, variables: bool) -> Result<Template, String> {
     let has_name = |prefix: &&str| {
         text.strip_prefix(prefix)
             .is_some_and(|name| !name.is_empty())
     };
-    if text != "*" && !prefixes.iter().any(has_name) {
+    let is_foreign = kind == PolicyKind::Identity && vocabulary::is_other_resource(text);
+    if text != "*" && !vocabulary::RESOURCES.iter().any(has_name) && !is_foreign {
         return Err(format!(
             "{text:?} is neither \"*\" nor an ARN such as arn:aws:s3:::BUCKET/*"
         ));

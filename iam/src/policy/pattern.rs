@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 
+use super::budget::Budget;
 use super::vocabulary::canonical_key;
 use crate::Context;
 
@@ -31,13 +32,14 @@ impl Pattern {
         Self(text.chars().map(token).collect())
     }
 
-    pub(super) fn matches(&self, text: &str) -> bool {
-        glob(&self.0, text.chars())
+    pub(super) fn matches(&self, text: &str, budget: &Budget) -> bool {
+        glob(&self.0, text.chars(), budget)
     }
 
-    /// Matches `text` converted to lower case.
-    pub(super) fn matches_lower_case(&self, text: &str) -> bool {
-        glob(&self.0, text.chars().map(|c| c.to_ascii_lowercase()))
+    /// Matches an action, in any case. Actions are short, so this shares no budget.
+    pub(super) fn matches_action(&self, action: &str) -> bool {
+        let lower = action.chars().map(|c| c.to_ascii_lowercase());
+        glob(&self.0, lower, &Budget::new())
     }
 
     /// Compares a pattern without wildcards with `text`, ignoring case.
@@ -52,19 +54,20 @@ impl Pattern {
     }
 
     /// Matches each of the six components of an ARN separately.
-    pub(super) fn matches_arn(&self, arn: &str) -> bool {
+    pub(super) fn matches_arn(&self, arn: &str, budget: &Budget) -> bool {
         let mut parts = arn.splitn(6, ':');
         let mut patterns = self.0.splitn(6, |token| *token == Token::Char(':'));
-        patterns.all(|pattern| parts.next().is_some_and(|part| glob(pattern, part.chars())))
+        let matches = |pattern, part: &str| glob(pattern, part.chars(), budget);
+        patterns.all(|pattern| parts.next().is_some_and(|part| matches(pattern, part)))
             && parts.next().is_none()
     }
 }
 
 /// Backtracks only to the latest `*`, so the time is at most the product of the two lengths.
-fn glob(pattern: &[Token], mut text: impl Iterator<Item = char> + Clone) -> bool {
+fn glob(pattern: &[Token], mut text: impl Iterator<Item = char> + Clone, budget: &Budget) -> bool {
     let mut at = 0;
     let mut retry = None;
-    loop {
+    while budget.charge(1) {
         if pattern.get(at) == Some(&Token::Any) {
             at += 1;
             if at == pattern.len() {
@@ -86,6 +89,7 @@ fn glob(pattern: &[Token], mut text: impl Iterator<Item = char> + Clone) -> bool
             }
         }
     }
+    false
 }
 
 #[derive(Clone, Debug)]
@@ -149,13 +153,17 @@ impl Template {
 
     /// Substitutes the variables, whose values are never wildcards. Returns `None`, which matches
     /// nothing, if one has neither a single value nor a default.
-    pub(super) fn resolve(&self, context: &dyn Context) -> Option<Cow<'_, Pattern>> {
+    pub(super) fn resolve(
+        &self,
+        context: &dyn Context,
+        budget: &Budget,
+    ) -> Option<Cow<'_, Pattern>> {
         if self.variables.is_empty() {
             return Some(Cow::Borrowed(&self.fixed));
         }
         let (mut tokens, mut copied) = (Vec::new(), 0);
         for Variable { at, key, default } in &self.variables {
-            let values = context.values(key);
+            let values = budget.values(context, key);
             let value = match values.as_deref() {
                 Some([value]) => value,
                 _ => default.as_ref()?,
@@ -168,13 +176,35 @@ impl Template {
         Some(Cow::Owned(Pattern(tokens)))
     }
 
+    /// The pattern with a `*` for each variable.
+    fn widened(&self) -> Vec<Token> {
+        let mut tokens = self.fixed.0.clone();
+        let variables = self.variables.iter().rev();
+        variables.for_each(|variable| tokens.insert(variable.at, Token::Any));
+        tokens
+    }
+
+    /// Whether some values of its variables make it match `text`.
+    pub(super) fn may_match(&self, text: &str) -> bool {
+        glob(&self.widened(), text.chars(), &Budget::new())
+    }
+
+    /// Whether it can match a longer text that begins with `start`.
+    pub(super) fn may_extend(&self, start: &str) -> bool {
+        let mut tokens = self.widened().into_iter();
+        for expected in start.chars() {
+            match tokens.next() {
+                Some(Token::Any) => return true,
+                Some(token) if token == Token::One || token == Token::Char(expected) => {}
+                _ => return false,
+            }
+        }
+        tokens.next().is_some()
+    }
+
     /// Whether it can match the bucket with this ARN, or an object in it.
     pub(super) fn may_cover(&self, bucket_arn: &str) -> bool {
-        let mut tokens = self.fixed.0.clone();
-        self.variables
-            .iter()
-            .rev()
-            .for_each(|variable| tokens.insert(variable.at, Token::Any));
+        let tokens = self.widened();
         let head = tokens
             .split(|token| *token == Token::Char('/'))
             .next()
@@ -184,7 +214,7 @@ impl Template {
             .iter()
             .position(|token| *token == Token::Any)
             .map_or(head.len(), |i| i + 1);
-        glob(&head[..end], bucket_arn.chars())
+        glob(&head[..end], bucket_arn.chars(), &Budget::new())
     }
 }
 

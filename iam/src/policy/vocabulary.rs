@@ -1,6 +1,6 @@
 //! The actions and condition keys that a policy may name.
 
-use crate::session::CLAIMS;
+use crate::session::{CLAIMS, ROLES_CLAIM};
 
 /// S3's actions on buckets and objects. Those of operations that Enfilade lacks are included, so
 /// that policies written for AWS can be stored unchanged.
@@ -29,6 +29,20 @@ const S3_ACTIONS: &str = "\
     PutObjectTagging PutObjectVersionAcl PutObjectVersionTagging PutReplicationConfiguration \
     ReplicateDelete ReplicateObject ReplicateTags RestoreObject";
 
+/// Further actions of S3, which level 2 does not know. Only `TagResource` has a use here.
+const LEVEL_3_ACTIONS: &str = "\
+    CreateAccessPoint CreateJob CreateMultiRegionAccessPoint DeleteAccessPoint \
+    DeleteAccessPointPolicy DeleteJobTagging GetAccessPoint GetAccessPointPolicy \
+    GetAccessPointPolicyStatus GetBucketAbac GetDataAccess GetJobTagging \
+    GetStorageLensConfiguration GetStorageLensDashboard HeadBucket ListJobs \
+    ListMultiRegionAccessPoints ListStorageLensConfigurations ListTagsForResource \
+    PauseReplication PutAccessPointPolicy PutBucketAbac PutJobTagging \
+    PutStorageLensConfiguration TagResource UntagResource UpdateJobPriority UpdateJobStatus";
+
+/// The starts of the ARNs of this cluster's resources.
+pub(super) const RESOURCES: [&str; 3] = ["arn:aws:s3:::", "arn:aws:iam::", ADMIN_RESOURCE];
+pub(super) const ADMIN_RESOURCE: &str = "arn:enfilade:admin:::";
+
 const STS_ACTIONS: &str =
     "AssumeRole AssumeRoleWithWebIdentity GetCallerIdentity GetSessionToken TagSession";
 
@@ -50,19 +64,37 @@ const KEYS: &str = "\
     s3:x-amz-server-side-encryption-customer-algorithm s3:x-amz-storage-class \
     s3:x-amz-website-redirect-location sts:externalid sts:rolesessionname";
 
+/// Further keys, which level 2 does not know. After the first five, they describe what does not
+/// exist here, and so have no value, as on AWS for an account without it.
+const LEVEL_3_KEYS: &str = "\
+    aws:multifactorauthpresent aws:requestedregion aws:viaawsservice s3:objectcreationoperation \
+    s3:tlsversion aws:calledvia aws:calledviafirst aws:calledvialast aws:multifactorauthage \
+    aws:principalorgid aws:principalorgpaths aws:principalservicename \
+    aws:principalservicenameslist aws:resourceorgid aws:resourceorgpaths aws:sourceidentity \
+    aws:sourceorgid aws:sourceorgpaths aws:sourcevpc aws:sourcevpce aws:vpcsourceip \
+    s3:accesspointnetworkorigin s3:dataaccesspointaccount s3:dataaccesspointarn \
+    s3:inventoryaccessibleoptionalfields kms:viaservice";
+
 /// Keys that AWS sets only for requests made by its own services, which never occur here.
 const SERVICE_KEYS: [&str; 2] = ["aws:sourceaccount", "aws:sourcearn"];
 
 /// Keys that are followed by `/` and the name of a tag.
-const TAG_KEYS: [&str; 2] = ["s3:existingobjecttag", "s3:requestobjecttag"];
+const TAG_KEYS: [&str; 3] = ["s3:existingobjecttag", "s3:requestobjecttag", PRINCIPAL_TAG];
+
+/// No principal has tags here.
+const PRINCIPAL_TAG: &str = "aws:principaltag";
 
 /// Keys whose value a stranger cannot choose.
-pub(super) const AUDIENCE_KEYS: [&str; 7] = [
+pub(super) const AUDIENCE_KEYS: [&str; 11] = [
     "aws:principalaccount",
     "aws:principalarn",
+    "aws:principalorgid",
     "aws:sourceaccount",
     "aws:sourcearn",
     "aws:sourceip",
+    "aws:sourceorgid",
+    "aws:sourcevpc",
+    "aws:sourcevpce",
     "aws:userid",
     "aws:username",
 ];
@@ -74,7 +106,48 @@ pub(super) fn actions(service: &str) -> impl Iterator<Item = &'static str> {
         "admin" => ADMIN_ACTIONS,
         _ => "",
     };
-    names.split_ascii_whitespace()
+    let later = if service == "s3" { LEVEL_3_ACTIONS } else { "" };
+    [names, later]
+        .into_iter()
+        .flat_map(str::split_ascii_whitespace)
+}
+
+/// Every action, with its service.
+pub(super) fn all_actions() -> impl Iterator<Item = String> {
+    let of = |service| actions(service).map(move |name| format!("{service}:{name}"));
+    ["s3", "sts", "admin"].into_iter().flat_map(of)
+}
+
+/// Whether a name in lower case can be that of another AWS service. None resembles `s3`.
+pub(super) fn is_other_service(name: &str) -> bool {
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || c == '-';
+    name.len() > 1
+        && name.chars().all(is_plain)
+        && (name.len() > 3 || !name.contains('3'))
+        && actions(name).next().is_none()
+}
+
+/// Whether `text` names a resource of another service, or one of S3 that is not in a bucket.
+pub(super) fn is_other_resource(text: &str) -> bool {
+    let kinds = ["accesspoint", "access-grants", "job", "storage-lens"];
+    match text.splitn(6, ':').collect::<Vec<_>>()[..] {
+        ["arn", "aws", "s3", _, _, name] => kinds.iter().any(|kind| name.starts_with(kind)),
+        ["arn", "aws", service, _, _, name] => is_other_service(service) && !name.is_empty(),
+        _ => false,
+    }
+}
+
+pub(super) fn is_level_3_action(action: &str) -> bool {
+    let name = action.strip_prefix("s3:").unwrap_or_default();
+    LEVEL_3_ACTIONS
+        .split_ascii_whitespace()
+        .any(|it| it == name)
+}
+
+pub(super) fn is_level_3_key(key: &str) -> bool {
+    LEVEL_3_KEYS.split_ascii_whitespace().any(|it| it == key)
+        || key.starts_with(PRINCIPAL_TAG)
+        || key.rsplit(':').next() == Some(ROLES_CLAIM)
 }
 
 /// Whether `name` is an action, in any case and without wildcards.
@@ -96,12 +169,13 @@ pub fn canonical_key(name: &str) -> Option<String> {
     let key = name.to_ascii_lowercase();
     let is_claim = key.rsplit_once(':').is_some_and(|(issuer, claim)| {
         let host = issuer.split(['/', ':']).next().unwrap_or_default();
-        CLAIMS.contains(&claim)
+        (CLAIMS.contains(&claim) || claim == ROLES_CLAIM)
             && !issuer.contains("://")
             && !["", "aws", "s3", "sts"].contains(&host)
     });
     let known = KEYS
         .split_ascii_whitespace()
+        .chain(LEVEL_3_KEYS.split_ascii_whitespace())
         .chain(SERVICE_KEYS)
         .any(|known| known == key);
     (known || is_claim).then_some(key)

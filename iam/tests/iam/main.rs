@@ -4,6 +4,7 @@ mod conditions;
 mod decisions;
 mod model;
 mod parsing;
+mod review;
 mod sessions;
 mod updates;
 
