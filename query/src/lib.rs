@@ -6,6 +6,6 @@ mod sql;
 #[cfg(any(test, feature = "test-util"))]
 pub use sql::fuzz_expression;
 pub use sql::{
-    Aggregates, Decimal, EXPRESSION_BYTES_MAX, Error, Name, Output, Path, Predicate, Query, Result,
-    Row, Step, Timestamp, Value,
+    Aggregates, Clause, Decimal, EXPRESSION_BYTES_MAX, Error, Name, Output, Path, Predicate, Query,
+    Result, Row, Step, Test, Timestamp, Value, has_other_form,
 };

@@ -5,6 +5,7 @@
 //! when the text is parsed.
 
 mod aggregate;
+mod clause;
 mod compare;
 mod error;
 mod expression;
@@ -25,7 +26,9 @@ mod timestamp;
 mod value;
 
 pub use aggregate::Aggregates;
+pub use clause::{Clause, Test};
 pub use error::{Error, Result};
+pub use function::has_other_form;
 #[cfg(any(test, feature = "test-util"))]
 pub use fuzz::fuzz_expression;
 pub use parser::EXPRESSION_BYTES_MAX;

@@ -7,7 +7,7 @@ use parquet::file::metadata::{
 };
 use parquet::schema::types::SchemaDescPtr;
 
-use super::{Result, cause};
+use super::{Result, cause, thrift};
 use crate::sandbox::RangeFile;
 
 /// The length of the footer, and the magic number.
@@ -36,7 +36,7 @@ pub(crate) fn describe(file: &RangeFile) -> Result<Table> {
     let fields = footer.schema.root_schema().get_fields();
     let columns = fields.iter().map(|field| field.name().to_owned()).collect();
     let rows = match end == range.end {
-        true => u64::try_from(footer.decode(&[])?.file_metadata().num_rows()).ok(),
+        true => u64::try_from(check_counts(&footer.decode(&[])?)?).ok(),
         false => None,
     };
     Ok(Table { columns, rows })
@@ -63,7 +63,8 @@ impl Footer {
     }
 
     /// Decodes the row groups, with the statistics of the leaf columns in `statistics` only.
-    pub(super) fn decode(self, statistics: &[usize]) -> Result<ParquetMetaData> {
+    pub(super) fn decode(mut self, statistics: &[usize]) -> Result<ParquetMetaData> {
+        thrift::hide_private_fields(&mut self.bytes);
         let options = ParquetMetaDataOptions::new()
             .with_schema(self.schema)
             .with_column_stats_policy(ParquetStatisticsPolicy::skip_except(statistics))
@@ -96,8 +97,8 @@ fn locate(file: &RangeFile) -> Result<Range<u64>> {
 }
 
 /// A footer has no checksum, but it states each count several times. `COUNT(*)` reads no page, so
-/// it relies on this check.
-fn check_counts(metadata: &ParquetMetaData) -> Result<()> {
+/// it relies on this check. Returns the number of rows.
+fn check_counts(metadata: &ParquetMetaData) -> Result<i128> {
     let mut total = 0;
     for (index, group) in metadata.row_groups().iter().enumerate() {
         let rows = group.num_rows();
@@ -114,10 +115,11 @@ fn check_counts(metadata: &ParquetMetaData) -> Result<()> {
         total += i128::from(rows);
     }
     let rows = metadata.file_metadata().num_rows();
-    if total != i128::from(rows) {
+    // Early versions of parquet-rs left the file's count at zero.
+    if total != i128::from(rows) && rows != 0 {
         return Err(format!(
             "invalid footer: the file has {rows} rows, but its row groups have {total}"
         ));
     }
-    Ok(())
+    Ok(total)
 }

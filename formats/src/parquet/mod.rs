@@ -13,6 +13,7 @@ mod scan;
 mod statistics;
 #[cfg(test)]
 pub(crate) mod tests;
+mod thrift;
 
 pub(crate) use footer::describe;
 pub(crate) use scan::select;

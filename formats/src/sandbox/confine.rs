@@ -16,7 +16,7 @@ use rustix::process::{
 
 use super::limits::{Allowance, STACK};
 use super::process::NOT_STARTED;
-use super::{SUBCOMMAND, child};
+use super::{SUBCOMMAND, child, isolate};
 
 /// The stack of an external program, which is the default of Linux.
 const PROGRAM_STACK: u64 = 8 << 20;
@@ -67,10 +67,13 @@ fn run(arguments: &[OsString]) -> io::Result<()> {
     let socket = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
     rustix::thread::set_name(c"enfilade-parser")?;
     lower(Resource::Stack, STACK, STACK)?;
+    // Landlock takes a descriptor, and seccomp would refuse the limits.
+    let _ = isolate::deny_files_ports_and_signals();
     // A parser needs no further file, socket, thread or process.
     for resource in [Resource::Nofile, Resource::Fsize, Resource::Nproc] {
         lower(resource, 0, 0)?;
     }
+    isolate::filter_calls()?;
     // A panic reaches the parent as a message.
     std::panic::set_hook(Box::new(|_| {}));
     child::serve(socket)

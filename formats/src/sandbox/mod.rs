@@ -6,6 +6,7 @@
 mod child;
 mod confine;
 mod failure;
+mod isolate;
 mod limits;
 mod process;
 mod range_file;

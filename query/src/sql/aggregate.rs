@@ -135,20 +135,59 @@ fn keep(
         Value::Float(value) if value.is_nan() => Value::Float(f64::NAN),
         _ => value.borrowed(),
     };
+    if collation == Collation::Numeric {
+        check_numbers(&value, best)?;
+    }
     if best.is_absent() || collation.order(&value, best) == wanted {
         *best = value.into_owned();
     }
     Ok(())
 }
 
+/// The number that a string spells. An integer that exceeds a decimal becomes the nearest float.
+fn spelled(value: &Value<'_>) -> Option<Value<'static>> {
+    let Value::String(text) = value else {
+        return None;
+    };
+    let nearest = || parse_float(text.trim_ascii()).map(Value::Float);
+    value.as_number().map(Value::from).or_else(nearest)
+}
+
+/// Refuses to rank a number as text. All earlier values were of the kind of `best`, so the outcome
+/// does not depend on their order.
+fn check_numbers(value: &Value<'_>, best: &Value<'_>) -> Result<()> {
+    let is_number = |value: &Value<'_>| match value {
+        Value::Int(_) | Value::Float(_) | Value::Decimal(_) => true,
+        _ => spelled(value).is_some(),
+    };
+    let other = match (is_number(value), value) {
+        (false, Value::String(text)) if is_formatted_number(text) => value,
+        (own, _) if best.is_absent() || own == is_number(best) => return Ok(()),
+        (true, _) => best,
+        (false, _) => value,
+    };
+    let message = format!(
+        "MIN and MAX cannot order {} as a number; leave it out with WHERE, or order text with \
+         CAST(x AS STRING)",
+        other.describe()
+    );
+    Err(Error::new("CastFailed", message))
+}
+
+/// Whether a text is a number as a spreadsheet shows it, such as `$9,500`, `(1.234,50)` or `12 %`.
+fn is_formatted_number(text: &str) -> bool {
+    let digits = text.trim_matches(|c: char| c.is_whitespace() || "+-()%$€£¥₹".contains(c));
+    let is_separator = |c| ",.' \u{a0}\u{202f}".contains(c);
+    let groups = || digits.split(is_separator);
+    // The groups of an address or a version have other lengths.
+    let mut inner = groups().skip(1).take(groups().count().saturating_sub(2));
+    groups().all(|group| !group.is_empty() && group.bytes().all(|byte| byte.is_ascii_digit()))
+        && (digits.contains(',') || inner.all(|group| group.len() == 3))
+}
+
 impl Collation {
     fn order(self, left: &Value<'_>, right: &Value<'_>) -> Ordering {
-        let number = |value: &Value<'_>| match (self, value) {
-            // An integer that exceeds a decimal has the place of the nearest float.
-            (Self::Numeric, Value::String(text)) => (value.as_number().map(Value::from))
-                .or_else(|| parse_float(text.trim_ascii()).map(Value::Float)),
-            _ => None,
-        };
+        let number = |value| (self == Self::Numeric).then(|| spelled(value)).flatten();
         let (a, b) = (number(left), number(right));
         total_order(a.as_ref().unwrap_or(left), b.as_ref().unwrap_or(right))
             .then_with(|| total_order(left, right))

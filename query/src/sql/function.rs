@@ -4,12 +4,13 @@ use std::borrow::Cow;
 use std::ops::Range;
 
 use rust_decimal::RoundingStrategy;
+use unicode_normalization::UnicodeNormalization as _;
 
 use super::compare::Comparison;
 use super::error::{Error, Result};
 use super::number::{Number, Operator, parse_float, unsigned_zero};
 use super::pattern;
-use super::timestamp::DatePart;
+use super::timestamp::{DatePart, Timestamp};
 use super::value::{Value, or_null};
 
 /// The longest string that an expression may build, which is the size of the largest record.
@@ -24,6 +25,10 @@ pub(super) enum Function {
     Length,
     Lower,
     Upper,
+    /// The form in which `ILIKE` compares text.
+    Fold,
+    /// The start of the day in UTC.
+    Date,
     Substring,
     /// The arguments are the text and the characters to remove.
     Trim {
@@ -64,6 +69,8 @@ impl Function {
             Self::Length => or_null(first.into_text().map(|text| text.chars().count() as u64)),
             Self::Lower => or_null(first.into_text().map(|text| text.to_lowercase())),
             Self::Upper => or_null(first.into_text().map(|text| text.to_uppercase())),
+            Self::Fold => or_null(first.into_text().map(|text| fold(&text))),
+            Self::Date => or_null(first.to_timestamp()?.and_then(Timestamp::start_of_day)),
             Self::Substring => match (first.into_text(), second.to_integer()?, third.to_integer()?)
             {
                 (Some(text), Some(start), Some(length)) => substring(text, start, length)?.into(),
@@ -134,6 +141,23 @@ pub(super) fn check_length(bytes: usize) -> Result<()> {
         return Err(Error::new("OverMaxRecordSize", message));
     }
     Ok(())
+}
+
+/// Whether Unicode has another spelling of the same text, which only `ILIKE` would match.
+pub fn has_other_form(text: &str) -> bool {
+    text.nfc().ne(text.nfd())
+}
+
+/// Lower case, with composed accents. A final sigma becomes a plain one, as in a longer word.
+fn fold(text: &str) -> String {
+    if text.is_ascii() {
+        return text.to_ascii_lowercase();
+    }
+    let lower = text.chars().flat_map(char::to_lowercase);
+    lower
+        .map(|c| if c == 'ς' { 'σ' } else { c })
+        .nfc()
+        .collect()
 }
 
 fn decimal(number: Number, size: Option<(u32, u32)>) -> Result<Value<'static>> {

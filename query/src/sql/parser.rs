@@ -18,7 +18,7 @@ use super::aggregate::Aggregate;
 use super::error::{Error, Result};
 use super::expression::Expr;
 use super::path::{Name, Path, Step};
-use super::statement::{Predicate, Query};
+use super::statement::{Predicate, Query, Remarks};
 use super::timestamp::Timestamp;
 
 /// The length of the longest statement or condition, as in AWS.
@@ -50,7 +50,7 @@ const UNSUPPORTED: [&str; 12] = [
 ];
 
 pub(super) fn query(text: &str, now: Timestamp) -> Result<Query> {
-    let mut list = tokens::tokenize(text)?;
+    let mut list = tokens::tokenize(text, false)?;
     let length = length(&list);
     // The select list is read last, because it uses the alias that FROM defines.
     let from = from_position(&list);
@@ -95,9 +95,10 @@ pub(super) fn query(text: &str, now: Timestamp) -> Result<Query> {
 }
 
 pub(super) fn predicate(text: &str, now: Timestamp) -> Result<Predicate> {
-    let tokens = tokens::tokenize(text)?;
+    let tokens = tokens::tokenize(text, true)?;
     let length = length(&tokens);
     let mut parser = Parser::new(Tokens::new(tokens), now);
+    parser.has_units = true;
     let condition = parser.expression()?;
     parser.end()?;
     if let Some(constant) = condition.literal() {
@@ -107,6 +108,7 @@ pub(super) fn predicate(text: &str, now: Timestamp) -> Result<Predicate> {
         columns: parser.columns(),
         condition,
         weight: parser.weight(length),
+        remarks: parser.remarks,
     })
 }
 
@@ -160,6 +162,9 @@ struct Parser {
     /// The passes that `LIKE` patterns make over their text, beyond one each.
     extra_passes: usize,
     concatenations: usize,
+    /// Whether a word after a number is a unit. In a statement, it can be an alias.
+    has_units: bool,
+    remarks: Remarks,
 }
 
 impl Parser {
@@ -177,6 +182,8 @@ impl Parser {
             height: 0,
             extra_passes: 0,
             concatenations: 0,
+            has_units: false,
+            remarks: Remarks::default(),
         }
     }
 

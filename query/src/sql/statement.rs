@@ -1,6 +1,7 @@
 //! Parsed statements and conditions.
 
 use super::aggregate::{Aggregate, Aggregates};
+use super::clause::Clause;
 use super::error::Result;
 use super::expression::Expr;
 use super::function::check_length;
@@ -150,6 +151,17 @@ pub struct Predicate {
     pub(super) columns: Vec<Path>,
     pub(super) condition: Expr,
     pub(super) weight: usize,
+    pub(super) remarks: Remarks,
+}
+
+/// Facts about the text of an expression, which its tree no longer shows.
+#[derive(Debug, Default)]
+pub(super) struct Remarks {
+    pub(super) clauses: Vec<Clause>,
+    /// The columns of each division that drops its remainder if those columns are integers.
+    pub(super) divisions: Vec<Vec<usize>>,
+    /// Whether it has a size unit, `ILIKE` or the function `DATE`.
+    pub(super) is_extended: bool,
 }
 
 impl Predicate {
@@ -167,6 +179,22 @@ impl Predicate {
     /// number of tokens.
     pub fn weight(&self) -> usize {
         self.weight
+    }
+
+    /// Its tests of a column against a constant.
+    pub fn clauses(&self) -> &[Clause] {
+        &self.remarks.clauses
+    }
+
+    /// Whether it divides integers and may drop a remainder, given which columns are integers.
+    pub fn truncates(&self, is_integer: &dyn Fn(usize) -> bool) -> bool {
+        let mut divisions = self.remarks.divisions.iter();
+        divisions.any(|columns| columns.iter().copied().all(is_integer))
+    }
+
+    /// Whether it has a size unit, `ILIKE` or the function `DATE`, which earlier releases refuse.
+    pub fn is_extended(&self) -> bool {
+        self.remarks.is_extended
     }
 
     /// Whether the condition is true, rather than false or unknown.

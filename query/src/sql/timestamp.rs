@@ -71,6 +71,12 @@ impl Timestamp {
         (0..=9999).contains(&time.year()).then_some(Self(time))
     }
 
+    /// The midnight in UTC at or before it, unless that is out of range.
+    pub fn start_of_day(self) -> Option<Self> {
+        const DAY_NANOS: i128 = 86_400 * 1_000_000_000;
+        Self::from_unix_nanos(self.unix_nanos().div_euclid(DAY_NANOS) * DAY_NANOS)
+    }
+
     /// The date and time in the timestamp's own offset.
     pub(super) fn local(self) -> OffsetDateTime {
         self.0

@@ -5,6 +5,7 @@ mod field;
 mod layout;
 #[cfg(test)]
 mod tests;
+mod warnings;
 
 use enfilade_placement::BucketId;
 use enfilade_query::{Predicate, Timestamp};
@@ -65,6 +66,17 @@ impl Filter {
             predicate,
             tiers: condition.tiers.clone(),
         })
+    }
+
+    /// Describes the parts of the expression that are valid, but unlikely to mean what was typed.
+    pub fn warnings(&self) -> Vec<String> {
+        let of = |predicate| warnings::of(predicate, &self.fields, &self.tiers);
+        self.predicate.as_ref().map(of).unwrap_or_default()
+    }
+
+    /// Whether the expression has a form that a partition of level 2 would refuse.
+    pub fn needs_level_3(&self) -> bool {
+        self.predicate.as_ref().is_some_and(Predicate::is_extended)
     }
 
     /// Whether the expression reads a tag.

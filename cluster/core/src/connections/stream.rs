@@ -89,6 +89,12 @@ impl Stream {
         matches!(self, Self::Tls(_))
     }
 
+    /// Whether the connection uses TLS 1.3.
+    pub fn is_tls_1_3(&self) -> bool {
+        let newest = Some(tokio_rustls::rustls::ProtocolVersion::TLSv1_3);
+        matches!(self, Self::Tls(stream) if stream.get_ref().1.protocol_version() == newest)
+    }
+
     /// The activity and the authentication of the connection.
     pub fn origin(&self) -> Origin {
         let (connection, certified) = match self {

@@ -76,7 +76,7 @@ fn record(parsed: Result<Exif, Error>, found: &mut Extracted) -> io::Result<()> 
     let fractions = FRACTIONS.map(|(name, tag)| (name, tag, false));
     for (name, tag, negative) in fractions.into_iter().chain(position) {
         if let Some(number) = number(&exif, tag) {
-            let number = if negative { -number } else { number };
+            let number = if negative { -number.abs() } else { number };
             found.set(name, FieldValue::Float(number));
         }
     }
@@ -105,13 +105,19 @@ fn integer(exif: &Exif, tag: Tag) -> Option<u32> {
 
 /// One fraction, or the sum of degrees, minutes and seconds.
 fn number(exif: &Exif, tag: Tag) -> Option<f64> {
-    match value(exif, tag)? {
-        Value::Rational(parts) if !parts.is_empty() => {
-            let parts = parts.iter().zip([1.0, 60.0, 3600.0]);
-            Some(parts.map(|(part, unit)| part.to_f64() / unit).sum())
-        }
-        _ => None,
-    }
+    sum(value(exif, tag)?)
+}
+
+/// Some cameras store signed fractions where the standard has unsigned ones.
+fn sum(value: &Value) -> Option<f64> {
+    let parts: Vec<f64> = match value {
+        Value::Rational(parts) => parts.iter().map(|part| part.to_f64()).collect(),
+        Value::SRational(parts) => parts.iter().map(|part| part.to_f64()).collect(),
+        _ => return None,
+    };
+    let sign = parts.first()?.signum();
+    let parts = parts.iter().zip([1.0, 60.0, 3600.0]);
+    Some(sign * parts.map(|(part, unit)| part.abs() / unit).sum::<f64>())
 }
 
 /// Seconds since the Unix epoch. A time without a zone is taken as UTC.
@@ -123,4 +129,23 @@ fn time(exif: &Exif, tag: Tag, zone: Tag) -> Option<i64> {
     let date = Date::from_calendar_date(local.year.into(), month, local.day).ok()?;
     let time = date.with_hms(local.hour, local.minute, local.second).ok()?;
     Some(time.assume_utc().unix_timestamp() - i64::from(minutes_east) * 60)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn degrees_may_be_signed_fractions() {
+        let signed = |degrees| Value::SRational(vec![(degrees, 1).into(), (60, 2).into()]);
+        let unsigned = Value::Rational(vec![(60, 1).into(), (60, 2).into()]);
+        let found = [
+            unsigned,
+            signed(60),
+            signed(-60),
+            Value::SRational(Vec::new()),
+        ];
+        let expected = [Some(60.5), Some(60.5), Some(-60.5), None];
+        assert_eq!(found.each_ref().map(sum), expected);
+    }
 }

@@ -3,7 +3,9 @@
 use sqlparser::keywords::Keyword;
 use sqlparser::tokenizer::Token;
 
+use super::tokens::unit;
 use super::{DEPTH_MAX, Parser, RESERVED};
+use crate::sql::clause::{Clause, Test};
 use crate::sql::compare::Comparison;
 use crate::sql::error::Result;
 use crate::sql::expression::{Case, Condition, Expr};
@@ -69,6 +71,11 @@ impl Parser {
             Token::Plus | Token::Minus => Precedence::Sum,
             Token::StringConcat => Precedence::Concatenation,
             token if comparison(token).is_some() => Precedence::Comparison,
+            // Without a pattern, the word is an alias.
+            _ if self.tokens.is_word(&["ILIKE"]) => {
+                let ends = [Keyword::FROM, Keyword::WHERE].contains(&self.tokens.peek_keyword(1));
+                (!ends && self.tokens.peek(1) != &Token::Comma).then_some(Precedence::Comparison)?
+            }
             _ => match self.tokens.peek_keyword(0) {
                 Keyword::OR => Precedence::Or,
                 Keyword::AND => Precedence::And,
@@ -92,7 +99,8 @@ impl Parser {
             operands.push(self.above(level)?);
         }
         if !operators.is_empty() {
-            let rest = operators.into_iter().zip(operands).collect();
+            let rest: Vec<_> = operators.into_iter().zip(operands).collect();
+            self.note_division(&left, &rest);
             return Expr::Arithmetic(Box::new(left), rest).folded();
         }
         operands.insert(0, left);
@@ -106,10 +114,36 @@ impl Parser {
         }
     }
 
+    /// Notes a chain that divides only integers and columns, unless it is known to be exact.
+    fn note_division(&mut self, first: &Expr, rest: &[(Operator, Expr)]) {
+        let is_division = |(operator, _): &(Operator, Expr)| matches!(operator, Operator::Divide);
+        let Some(end) = rest.iter().position(is_division) else {
+            return;
+        };
+        let (mut columns, mut numbers) = (Vec::new(), Vec::new());
+        for operand in rest[..=end].iter().map(|it| &it.1).chain([first]) {
+            match operand {
+                Expr::Column(column, _) => columns.push(*column),
+                Expr::Literal(Value::Int(number)) => numbers.push(*number),
+                _ => return,
+            }
+        }
+        if !matches!(numbers[..], [divisor, number] if number.checked_rem(divisor) == Some(0)) {
+            self.remarks.divisions.push(columns);
+        }
+    }
+
+    fn note(&mut self, left: &Expr, test: Test, right: &Expr) {
+        self.remarks.clauses.extend(Clause::of(left, test, right));
+    }
+
     fn condition(&mut self, left: Expr) -> Result<Condition> {
         if let Some(comparison) = comparison(self.tokens.peek(0)) {
             self.tokens.advance();
-            return Ok(Condition::Compare(left, comparison, self.term()?));
+            let right = self.term()?;
+            self.note(&left, Test::of(comparison), &right);
+            self.note(&right, Test::of(comparison.mirrored()), &left);
+            return Ok(Condition::Compare(left, comparison, right));
         }
         let is = self.tokens.keyword(Keyword::IS);
         let negated = self.tokens.keyword(Keyword::NOT);
@@ -120,9 +154,12 @@ impl Parser {
         } else if self.tokens.keyword(Keyword::BETWEEN) {
             self.between(left)
         } else if self.tokens.keyword(Keyword::LIKE) {
-            self.like(left)
+            self.like(left, Test::Like)
+        } else if self.tokens.keyword(Keyword::ILIKE) {
+            self.remarks.is_extended = true;
+            self.like(left, Test::LikeIgnoringCase)
         } else {
-            Err(self.tokens.expected("IN, BETWEEN or LIKE"))
+            Err(self.tokens.expected("IN, BETWEEN, LIKE or ILIKE"))
         };
         condition.map(|condition| match negated {
             true => Condition::Not(condition.into()),
@@ -145,32 +182,45 @@ impl Parser {
     }
 
     fn membership(&mut self, left: Expr) -> Result<Condition> {
-        if self.tokens.take(&Token::LParen) {
-            return Ok(Condition::among(left, self.list(&Token::RParen)?));
+        let members = if self.tokens.take(&Token::LParen) {
+            self.list(&Token::RParen)?
+        } else if self.tokens.take(&Token::LBracket) {
+            self.list(&Token::RBracket)?
+        } else {
+            return Ok(Condition::InList(left, self.term()?));
+        };
+        for member in &members {
+            self.note(&left, Test::Equal, member);
         }
-        if self.tokens.take(&Token::LBracket) {
-            return Ok(Condition::among(left, self.list(&Token::RBracket)?));
-        }
-        Ok(Condition::InList(left, self.term()?))
+        Ok(Condition::among(left, members))
     }
 
     fn between(&mut self, left: Expr) -> Result<Condition> {
         let low = self.term()?;
         self.tokens.expect_keyword(Keyword::AND)?;
-        Ok(Condition::Between(left, low, self.term()?))
+        let high = self.term()?;
+        self.note(&left, Test::From, &low);
+        self.note(&left, Test::UpTo, &high);
+        Ok(Condition::Between(left, low, high))
     }
 
-    fn like(&mut self, left: Expr) -> Result<Condition> {
+    fn like(&mut self, left: Expr, test: Test) -> Result<Condition> {
         let pattern = self.term()?;
+        self.note(&left, test, &pattern);
         let escape = self.tokens.keyword(Keyword::ESCAPE);
-        let like = Condition::like(left, pattern, escape.then(|| self.term()).transpose()?)?;
+        let escape = escape.then(|| self.term()).transpose()?;
+        let fold = |part| match test {
+            Test::Like => Ok(part),
+            _ => Expr::Call(Function::Fold, vec![part]).folded(),
+        };
+        let like = Condition::like(fold(left)?, fold(pattern)?, escape.map(fold).transpose()?)?;
         self.extra_passes += like.extra_passes();
         Ok(like)
     }
 
     fn operand(&mut self) -> Result<Expr> {
         if let Some(value) = self.literal()? {
-            return Ok(Expr::Literal(value));
+            return self.with_unit(value);
         }
         if self.tokens.take(&Token::Minus) {
             self.signed(Function::Negate)
@@ -197,6 +247,17 @@ impl Parser {
         } else {
             self.column()
         }
+    }
+
+    fn with_unit(&mut self, value: Value<'static>) -> Result<Expr> {
+        let is_number = matches!(value, Value::Int(_) | Value::Decimal(_) | Value::Float(_));
+        let bytes = (self.has_units && is_number).then(|| self.tokens.choice(unit));
+        let Some(bytes) = bytes.flatten() else {
+            return Ok(Expr::Literal(value));
+        };
+        self.remarks.is_extended = true;
+        let factor = (Operator::Multiply, Expr::Literal(Value::Int(bytes)));
+        Expr::Arithmetic(Box::new(Expr::Literal(value)), vec![factor]).folded()
     }
 
     fn signed(&mut self, sign: Function) -> Result<Expr> {

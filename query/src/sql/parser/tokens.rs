@@ -26,7 +26,7 @@ impl Dialect for SelectDialect {
 }
 
 /// Cuts the text into tokens, without white space and comments.
-pub(super) fn tokenize(text: &str) -> Result<Vec<TokenWithSpan>> {
+pub(super) fn tokenize(text: &str, has_units: bool) -> Result<Vec<TokenWithSpan>> {
     if text.len() > EXPRESSION_BYTES_MAX {
         let message = format!(
             "the expression has {} bytes, and the limit is {EXPRESSION_BYTES_MAX}",
@@ -44,7 +44,7 @@ pub(super) fn tokenize(text: &str) -> Result<Vec<TokenWithSpan>> {
             TokenWithSpan::at(token.token, start, start)
         });
         let Err(error) = result else {
-            check_numbers(&tokens)?;
+            check_numbers(&tokens, has_units)?;
             tokens.retain(|token| !matches!(token.token, Token::Whitespace(_)));
             return Ok(tokens);
         };
@@ -61,19 +61,34 @@ pub(super) fn tokenize(text: &str) -> Result<Vec<TokenWithSpan>> {
 }
 
 /// Refuses a number that runs into a word, such as `1_000`, whose end would be read as an alias.
-fn check_numbers(tokens: &[TokenWithSpan]) -> Result<()> {
+fn check_numbers(tokens: &[TokenWithSpan], has_units: bool) -> Result<()> {
     for pair in tokens.windows(2) {
         if let (Token::Number(..), Token::Word(word)) = (&pair[0].token, &pair[1].token)
             && word.quote_style.is_none()
+            && !(has_units && unit(&word.value).is_some())
         {
-            let cause = format!(
-                "a number runs into {}; remove it, or add a space",
-                excerpt(&word.value)
-            );
+            let advice = match has_units {
+                true => "use a unit such as GB or GiB",
+                false => "add a space",
+            };
+            let word = excerpt(&word.value);
+            let cause = format!("a number runs into {word}; remove it, or {advice}");
             return Err(located("LexerInvalidLiteral", pair[0].span.start, &cause));
         }
     }
     Ok(())
+}
+
+/// The bytes of a size unit, in any case.
+pub(super) fn unit(word: &str) -> Option<i64> {
+    let word = word.to_ascii_uppercase();
+    let prefix = word.strip_suffix('B')?;
+    let (prefix, base) = match prefix.strip_suffix('I') {
+        Some(prefix) if !prefix.is_empty() => (prefix, 1024_i64),
+        _ => (prefix, 1000),
+    };
+    let mut powers = ["", "K", "M", "G", "T", "P"].into_iter().zip(0..);
+    powers.find_map(|(name, power)| (name == prefix).then(|| base.pow(power)))
 }
 
 /// Converts a location in a text that begins at `origin`.

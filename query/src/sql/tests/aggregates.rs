@@ -65,6 +65,33 @@ fn an_extreme_is_one_of_the_values_as_it_was_written() {
 }
 
 #[test]
+fn numbers_are_never_ranked_as_text_unless_that_is_asked_for() {
+    let column = |texts: &'static str| Vec::from_iter(texts.split('|').map(Value::from));
+    for texts in [
+        "9,500|900|12,000",
+        "9,500|12,000",
+        "5|NA|12",
+        "NA|5",
+        "$9|$10",
+        "9 %|10 %",
+        "9.000.000|10.000.000",
+        "(9,5)|(10,5)",
+    ] {
+        let values = column(texts);
+        let parts = Vec::from_iter(values.chunks(1));
+        for (list, parts) in [("MIN(v)", &[&values[..]][..]), ("MAX(v)", &parts)] {
+            let error = aggregate(list, parts).unwrap_err();
+            assert_eq!(error.code(), "CastFailed", "{texts}");
+        }
+        aggregate("MAX(CAST(v AS STRING))", &parts).unwrap();
+    }
+    for texts in ["2026-01-02|2026-01-10", "1.2.3|1.3.0", "09:30|10:00"] {
+        let found = aggregate("MAX(v)", &[&column(texts)]).unwrap();
+        assert!(found.contains(texts.split_once('|').unwrap().1), "{found}");
+    }
+}
+
+#[test]
 fn integers_beyond_a_decimal_are_ordered_as_numbers() {
     let zeros = "0".repeat(30);
     let [least, middle, most] = ["-1", "9", "10"].map(|start| format!("{start}{zeros}"));
@@ -151,10 +178,12 @@ proptest! {
         size in 1..5usize,
     ) {
         for (list, mut values) in [(ALL, numbers), ("MIN(v), MAX(v)", scalars)] {
-            let expected = aggregate(list, &[&values]).unwrap();
+            let expected = aggregate(list, &[&values]).map_err(|error| error.code().to_owned());
+            prop_assert!(expected.is_ok() || list != ALL);
             values.reverse();
             let groups = Vec::from_iter(values.chunks(size));
-            prop_assert_eq!(aggregate(list, &groups).unwrap(), expected);
+            let found = aggregate(list, &groups).map_err(|error| error.code().to_owned());
+            prop_assert_eq!(found, expected);
         }
     }
 

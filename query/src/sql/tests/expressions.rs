@@ -372,3 +372,26 @@ fn an_error_counts_only_if_no_other_term_decides() {
         ",
     );
 }
+
+#[test]
+fn sizes_have_units_days_are_whole_and_ilike_ignores_case_and_composition() {
+    use crate::sql::{Predicate, Query, Timestamp};
+
+    let parse = |text| Predicate::parse(text, Timestamp::EPOCH);
+    for text in [
+        "1GB = 1000000000 AND 1.5 kib = 1536 AND 2 * 1 TiB = 2199023255552 AND 7B = 7",
+        "'Cafe\u{301} Noir' ILIKE 'CAFÉ%' AND 'CAFÉ' ILIKE 'caf_' AND 'cafe' NOT ILIKE 'café'",
+        "'50%' ILIKE '50X%' ESCAPE 'X' AND 'ΟΔΟΣΑ' ILIKE 'οδος%'",
+        "DATE('2026-12-28T23:59:59.999Z') = '2026-12-28'",
+        "DATE('2026-12-29T00:30+01:00') BETWEEN '2026-12-27' AND DATE '2026-12-28'",
+        "DATE('1969-12-31T12:00Z') = '1969-12-31' AND DATE(NULL) IS NULL",
+    ] {
+        let predicate = parse(text).unwrap();
+        assert_eq!(predicate.matches(&Value::Missing), Ok(true), "{text}");
+        assert!(predicate.is_extended());
+    }
+    assert!(!parse("date > 1 AND ilike = gb").unwrap().is_extended());
+    assert!(parse("a > 1G").unwrap_err().to_string().contains("GiB"));
+    let query = Query::parse("SELECT 1 kb, a ilike FROM S3Object", Timestamp::EPOCH);
+    assert_eq!(query.unwrap().names(), ["kb", "ilike"]);
+}

@@ -317,6 +317,17 @@ struct PendingProbe {
     begun: Duration,
 }
 
+/// Why the drive is no longer this node's, if it was attached again or removed.
+fn disowned(context: &Context, engine: &Engine, generation: Generation) -> Option<DetachReason> {
+    if let Some(reason) = context.attached_since(engine.id(), generation) {
+        return Some(DetachReason::Lost(DriveState::Foreign, reason));
+    }
+    // An attachment waits until the view lists the drive.
+    let is_removed = !context.view().topology.drives.contains_key(&engine.id());
+    let reason = "the drive was removed from the cluster";
+    is_removed.then(|| DetachReason::Lost(DriveState::Gone, reason.to_owned()))
+}
+
 /// Monitors an attached drive until it fails, is lost, or the agent stops.
 async fn follow(context: &Context, engine: &Arc<Engine>, generation: Generation) -> DetachReason {
     let settings = &context.node.host().settings;
@@ -330,13 +341,8 @@ async fn follow(context: &Context, engine: &Arc<Engine>, generation: Generation)
             context.set_lost(engine.id(), DriveState::Failing, reason, false);
             return DetachReason::Failed;
         }
-        if let Some(reason) = context.attached_since(engine.id(), generation) {
-            return DetachReason::Lost(DriveState::Foreign, reason);
-        }
-        // An attachment waits until the view lists the drive.
-        if !context.view().topology.drives.contains_key(&engine.id()) {
-            let reason = "the drive was removed from the cluster".to_owned();
-            return DetachReason::Lost(DriveState::Gone, reason);
+        if let Some(reason) = disowned(context, engine, generation) {
+            return reason;
         }
         let now = context.now();
         if let Some(done) = probing.take_if(|probing| probing.task.is_finished()) {

@@ -18,10 +18,10 @@ const EXTRACTED_GROUPS: [&str; 8] = [
 ];
 
 /// The built-in extracted fields that are numbers.
-const NUMBERS: &str = "image.width image.height exif.orientation exif.iso exif.exposure_time \
-                       exif.f_number exif.focal_length exif.latitude exif.longitude exif.altitude \
-                       video.width video.height video.duration video.frame_rate audio.duration \
-                       audio.sample_rate audio.channels table.rows";
+const INTEGERS: &str = "image.width image.height exif.orientation exif.iso video.width \
+                        video.height audio.sample_rate audio.channels table.rows";
+const FLOATS: &str = "exif.exposure_time exif.f_number exif.focal_length exif.latitude \
+                      exif.longitude exif.altitude video.duration video.frame_rate audio.duration";
 
 /// The built-in extracted field that is a list.
 const LIST: &str = "table.columns";
@@ -53,6 +53,19 @@ pub(super) enum Field {
 }
 
 impl Field {
+    /// A value of its type, if that is always a number or a time.
+    pub(super) fn sample(&self) -> Value<'static> {
+        let is_in = |list: &str, name: &str| list.split(' ').any(|one| one == name);
+        match self {
+            Self::Size => Value::Int(1),
+            Self::Modified | Self::Accessed => Timestamp::EPOCH.into(),
+            Self::Extracted(name, None) if name == "exif.taken" => Timestamp::EPOCH.into(),
+            Self::Extracted(name, None) if is_in(INTEGERS, name) => Value::Int(1),
+            Self::Extracted(name, None) if is_in(FLOATS, name) => Value::Float(1.0),
+            _ => Value::Missing,
+        }
+    }
+
     /// Resolves a path. Only the names of tags can be case-sensitive.
     pub(super) fn of(path: &Path) -> Result<Self, InvalidExpression> {
         let (steps, index) = match path.steps.split_last() {
@@ -96,7 +109,8 @@ fn check_extracted(
     name: &str,
     index: Option<usize>,
 ) -> Result<(), InvalidExpression> {
-    let all = NUMBERS.split(' ').chain(OTHERS.split(' ')).chain([LIST]);
+    let all = [INTEGERS, FLOATS, OTHERS, LIST].into_iter();
+    let all = all.flat_map(|names| names.split(' '));
     let mut known: Vec<_> = all.filter(|one| one.starts_with(group)).collect();
     if group == "external" || name == LIST || (index.is_none() && known.contains(&name)) {
         return Ok(());
@@ -109,8 +123,8 @@ fn check_extracted(
     )))
 }
 
-fn shown(path: &Path) -> String {
-    let shown: String = path.to_string().chars().take(SHOWN_MAX).collect();
+pub(super) fn shown(text: &impl ToString) -> String {
+    let shown: String = text.to_string().chars().take(SHOWN_MAX).collect();
     shown.replace(char::is_control, "?")
 }
 
@@ -129,15 +143,7 @@ struct Sample<'a>(&'a [Field]);
 
 impl Row for Sample<'_> {
     fn get(&self, column: usize, _: &Path) -> enfilade_query::Result<Value<'_>> {
-        Ok(match self.0.get(column) {
-            Some(Field::Size) => Value::Int(1),
-            Some(Field::Modified | Field::Accessed) => Timestamp::EPOCH.into(),
-            Some(Field::Extracted(name, None)) if name == "exif.taken" => Timestamp::EPOCH.into(),
-            Some(Field::Extracted(name, None)) if NUMBERS.split(' ').any(|one| one == name) => {
-                Value::Int(1)
-            }
-            _ => Value::Missing,
-        })
+        Ok(self.0.get(column).map_or(Value::Missing, Field::sample))
     }
 }
 
@@ -149,7 +155,8 @@ pub(super) fn check_types(
     let errors = predicate.errors(&Sample(fields));
     match errors.iter().find(|error| error.code() == "CastFailed") {
         Some(error) => Err(InvalidExpression(format!(
-            "{error}. Sizes are numbers of bytes, and times have the form '2026-01-31T12:00:00Z'"
+            "{error}. Write a size without quotes, as in 1000 or 1 GB, and a time as \
+             '2026-01-31T12:00:00Z'"
         ))),
         None => Ok(()),
     }
