@@ -63,7 +63,7 @@ stage() {
 
   cp -r grafana/{dashboards,prometheus,provisioning} "$to/share/enfilade/grafana"
   rm "$to/share/enfilade/grafana/prometheus/alerts_test.yml"
-  cp -r --parents ./*.md LICENSE docs grafana/README.md "$doc"
+  cp -r --parents ./*.md LICENSE docs grafana/README.md packaging/haproxy.cfg "$doc"
   [ -z "$notices" ] || cp "$notices" "$doc/THIRD-PARTY-NOTICES"
 
   chmod -R u=rwX,go=rX,a-s "$to"

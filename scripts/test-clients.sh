@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Installs real S3 clients, Vault, MinIO, Azurite, moto and Prometheus, and runs tests/clients
-# against clusters of the given program.
+# Installs real S3 clients, HAProxy, Vault, MinIO, Azurite, moto and Prometheus, and runs
+# tests/clients against clusters of the given program.
 #
 #   scripts/test-clients.sh ENFILADE [PYTEST ARGUMENTS]
 #   scripts/test-clients.sh --quick ENFILADE [PYTEST ARGUMENTS]
@@ -8,20 +8,20 @@
 # --quick is the gate's selection: the tests marked `quick`. It needs only apt and pip, and fails if
 # a test is skipped or none runs.
 #
-# AWS, AZURITE, COMPOSE, MC, MINIO, PROMETHEUS, PROMTOOL, RCLONE, RESTIC and VAULT name existing
-# programs to use instead of the pinned ones: MC=/path/to/mc. E2E names the executable of
-# tests/e2e.rs, if it is built already.
+# AWS, AZURITE, COMPOSE, MC, MINIO, PROMETHEUS, PROMTOOL, RCLONE, RESTIC, S5CMD, TERRAFORM and VAULT
+# name existing programs to use instead of the pinned ones: MC=/path/to/mc. TERRAFORM_PLUGINS names
+# a folder for `terraform init -plugin-dir`, and E2E the executable of tests/e2e.rs, if it is built.
 set -euo pipefail
 # shellcheck source=scripts/tools.sh
 source "$(dirname "${BASH_SOURCE[0]}")/tools.sh"
 
-# conda_program VARIABLE PROGRAM PACKAGE VERSION: exports the path of the program in VARIABLE,
-# after installing the package from conda-forge, unless the variable is already set.
+# conda_program VARIABLE PROGRAM PACKAGE VERSION [PATH]: exports the path of the program in
+# VARIABLE, after installing the package from conda-forge, unless the variable is already set.
 conda_program() {
-  local variable=$1 program=$2 package=$3 version=$4
+  local variable=$1 program=$2 package=$3 version=$4 path=${5:-bin/$2}
   local folder=$tools/$program-$version
   [ -z "${!variable:-}" ] || return 0
-  if [ ! -x "$folder/bin/$program" ]; then
+  if [ ! -x "$folder/$path" ]; then
     if ! command -v micromamba >/dev/null; then
       cat >&2 <<END
 test-clients: cannot install $program: it comes from conda-forge's package $package, and micromamba
@@ -33,7 +33,7 @@ END
     micromamba create --quiet --yes --prefix "$folder" \
       --override-channels --channel conda-forge "$package=$version"
   fi
-  export "$variable=$folder/bin/$program"
+  export "$variable=$folder/$path"
 }
 
 # install_azurite VERSION: exports the path of Azurite's blob server in AZURITE, after installing it
@@ -118,6 +118,9 @@ conda_program COMPOSE docker-compose docker-compose 5.5.1
 conda_program MC mc minio-client 2025.08.13.08.35.41
 conda_program RCLONE rclone rclone 1.73.3
 conda_program RESTIC restic restic 0.18.1
+conda_program S5CMD s5cmd s5cmd 2.3.0
+conda_program TERRAFORM terraform terraform 1.15.5
+conda_program TERRAFORM_PLUGINS terraform-provider-aws terraform-provider-aws 6.46.0 plugins
 conda_program VAULT vault vault 2.0.1
 conda_program MINIO minio minio-server 2025.01.20.14.49.07
 install_azurite 3.35.0
@@ -126,7 +129,7 @@ command -v openssl >/dev/null || "$root/scripts/setup.sh" --packages openssl
 packages=()
 for pair in smbd:samba smbclient:smbclient s3fs:s3fs fusermount3:fuse3 nfs-cat:libnfs-utils \
   mkfs.xfs:xfsprogs mkfs.ext4:e2fsprogs ip:iproute2 systemctl:systemd pgrep:procps \
-  ganesha.nfsd:nfs-ganesha rsync:rsync setfacl:acl; do
+  ganesha.nfsd:nfs-ganesha rsync:rsync setfacl:acl haproxy:haproxy; do
   PATH=$PATH:/usr/sbin command -v "${pair%:*}" >/dev/null || packages+=("${pair#*:}")
 done
 compgen -G '/usr/lib/*/ganesha/libfsalvfs.so*' >/dev/null || packages+=(nfs-ganesha-vfs)
@@ -150,6 +153,8 @@ fi
 install_prometheus
 python_environment moto "$tests/requirements-moto.txt"
 export MOTO=$tools/moto/bin/moto_server
+python_environment crt "$tests/requirements-crt.txt"
+export CRT_PYTHON=$tools/crt/bin/python
 python_environment clients "$tests/requirements.txt"
 install_chromium
 

@@ -13,7 +13,7 @@ mod tasks;
 pub use front::fuzz;
 pub use front::s3::{BodyTimes, S3Settings};
 pub use front::service::{Gateway, GatewayError, GatewaySettings};
-pub use front::{access, search, select};
+pub use front::{access, proxy, search, select, throttle};
 pub use path::{compression, digest, metrics, settings, view, volumes};
 pub use store::owner::account_of as bucket_account;
 pub use store::rules::lifecycle::{KIND as LIFECYCLE_KIND, transitions_to};

@@ -6,17 +6,19 @@
 pub mod host;
 pub mod judge;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use enfilade_core::api::root::RootView;
 use enfilade_core::client::documents::DocumentCache;
-use enfilade_core::env::Env;
+use enfilade_core::env::{self, Env};
 use enfilade_host::limits::Limits;
 use enfilade_placement::{Enclosure, EnclosureState};
 use futures::StreamExt as _;
 
 use self::judge::{ClockOffset, Observation};
+use crate::api::identity::review;
 use crate::api::routes::Admin;
 use crate::client::AdminClient;
 use crate::hardware::Inventory;
@@ -32,7 +34,7 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(8);
 
 impl Admin {
     /// Examines this process and the process of every enclosure.
-    pub(super) async fn diagnose(&self) -> Diagnosis {
+    pub(super) async fn diagnose(self: &Arc<Self>) -> Diagnosis {
         let view = self.monitor.view();
         let all = &view.topology.enclosures;
         let query = LocalQuery {
@@ -61,10 +63,15 @@ impl Admin {
                 report: Ok(own),
             });
         }
-        Diagnosis {
-            enclosures: all.len(),
-            ..judge::cluster(&observations, &drives, &status)
-        }
+        let mut diagnosis = judge::cluster(&observations, &drives, &status);
+        diagnosis.enclosures = all.len();
+        let documents = self.documents().map(DocumentCache::current);
+        let (admin, documents) = (Arc::clone(self), documents.unwrap_or_default());
+        let policies = env::spawn_blocking(move || review::findings(&admin, &view, &documents));
+        diagnosis
+            .findings
+            .extend(policies.await.unwrap_or_default());
+        diagnosis
     }
 
     /// The drives and the status. Without a quorum, only the last known states of the drives.

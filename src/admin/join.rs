@@ -2,6 +2,7 @@
 //! registration with the metadata service.
 
 pub mod enrolment;
+pub(crate) mod register;
 pub mod token;
 
 use anyhow::{Context as _, Result, bail};

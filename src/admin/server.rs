@@ -14,6 +14,8 @@ use enfilade_core::connections::{Acceptor, Connection, Stream};
 use enfilade_core::descriptors::Port;
 use enfilade_core::env::Env;
 use enfilade_crypto::tls::peer::SERVER_NAME;
+use enfilade_gateway::proxy::{self, TrustedProxy};
+use enfilade_gateway::throttle::Proof;
 use enfilade_host::transport::Transport;
 use enfilade_net::Listener;
 use hyper::body::Incoming;
@@ -44,7 +46,7 @@ const HEADER_BYTES_MAX: usize = 16 << 10;
 /// The grace period for in-flight requests at shutdown.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The connection of a request, as a request extension.
+/// The client of a request, as a request extension: its connection, or a trusted proxy's word.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Client {
     /// The address of the other end.
@@ -90,9 +92,11 @@ impl AdminServer {
             clock,
         );
         let transport = admin.transport.clone();
+        let proxies: Arc<[_]> = admin.proxies.get().cloned().unwrap_or_default().into();
         let router = router(admin);
         let handler = move |connection, watcher| {
-            serve(connection, watcher, router.clone(), transport.clone())
+            let (transport, proxies) = (transport.clone(), Arc::clone(&proxies));
+            serve(connection, watcher, router.clone(), transport, proxies)
         };
         let task =
             tokio::spawn(acceptor.serve(stop.clone().cancelled_owned(), DRAIN_TIMEOUT, handler));
@@ -108,7 +112,13 @@ impl AdminServer {
     }
 }
 
-async fn serve(connection: Connection, watcher: Watcher, router: Router, transport: Transport) {
+async fn serve(
+    connection: Connection,
+    watcher: Watcher,
+    router: Router,
+    transport: Transport,
+    proxies: Arc<[TrustedProxy]>,
+) {
     let peer = connection.peer_ip();
     let accepted = Stream::accept(connection, |name| match name {
         Some(SERVER_NAME) => Some(transport.tls().server_config()),
@@ -124,7 +134,11 @@ async fn serve(connection: Connection, watcher: Watcher, router: Router, transpo
     let (origin, secure) = (connection.origin(), connection.is_tls());
     let allowed = secure || !transport.requires_tls();
     let router = TowerToHyperService::new(router);
+    let proof = Proof::default();
     let service = service_fn(move |mut request: Request<Incoming>| {
+        let behind = proxy::forwarded(&proxies, (peer, secure), request.headers());
+        let (peer, secure) = behind.unwrap_or((peer, secure));
+        request.extensions_mut().insert(proof.clone());
         request.extensions_mut().insert(Client { peer, secure });
         if origin.certified {
             request.extensions_mut().insert(FromPeer);

@@ -8,12 +8,12 @@ pub(crate) mod support;
 pub(crate) mod top;
 pub(crate) mod upgrade;
 
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::{Result, ensure};
 use clap::{Args, Subcommand};
 use enfilade_admin::model;
-use enfilade_admin::model::join::{IssuedJoinToken, JoinTokenRequest};
+use enfilade_admin::model::join::{IssuedJoinToken, JoinTokenInfo, JoinTokenRequest};
 use enfilade_crypto::tls::peer::Mode;
 use enfilade_host::parse::seconds;
 use enfilade_host::settings::tls::is_exposed;
@@ -60,6 +60,26 @@ enum TokenCommand {
     ///
     /// It is sent only over https or loopback.
     Join(JoinTokenArgs),
+    /// Lists the join tokens that have not expired, and the hosts that have used them.
+    List(AdminArgs),
+    /// Revokes a join token. Hosts that have joined stay.
+    Revoke(RevokeArgs),
+}
+
+/// Flags of `cluster token revoke`.
+#[derive(Debug, Args)]
+struct RevokeArgs {
+    /// Id of the token, from `cluster token list`.
+    #[arg(value_parser = token_id)]
+    id: String,
+    #[command(flatten)]
+    admin: AdminArgs,
+}
+
+fn token_id(text: &str) -> Result<String, &'static str> {
+    let is_id = text.len() == 12 && text.bytes().all(|byte| byte.is_ascii_hexdigit());
+    let id = is_id.then(|| text.to_ascii_lowercase());
+    id.ok_or("an id has 12 hexadecimal digits; see `enfilade cluster token list`")
 }
 
 /// Flags of `cluster token join`.
@@ -68,6 +88,9 @@ struct JoinTokenArgs {
     /// Lifetime of the token, such as `10m`; at most a week [default: 1h].
     #[arg(long, value_name = "TIME", value_parser = seconds)]
     valid_for: Option<u64>,
+    /// Number of hosts that may join with it [default: 1000].
+    #[arg(long, value_name = "N")]
+    uses: Option<u32>,
     #[command(flatten)]
     admin: AdminArgs,
 }
@@ -101,6 +124,8 @@ pub fn run(command: ClusterCommand) -> Running {
                 None => token(&args.admin).await,
                 Some(TokenCommand::Rotate(args)) => rotate(&args).await,
                 Some(TokenCommand::Join(args)) => join_token(&args).await,
+                Some(TokenCommand::List(args)) => show(&args, "token/join", join_tokens).await,
+                Some(TokenCommand::Revoke(args)) => revoke(&args).await,
             },
             ClusterCommand::Tls(TlsCommand::Enable(args)) => switch_tls(&args, true).await,
             ClusterCommand::Tls(TlsCommand::Disable(args)) => switch_tls(&args, false).await,
@@ -123,10 +148,39 @@ async fn join_token(args: &JoinTokenArgs) -> Result<()> {
         "a join token is not sent over plain HTTP; run the command on a node without --admin, or \
          use an https:// admin URL"
     );
-    let valid_seconds = args.valid_for;
-    let request = JoinTokenRequest { valid_seconds };
+    let request = JoinTokenRequest {
+        valid_seconds: args.valid_for,
+        uses: args.uses,
+    };
     let issued: IssuedJoinToken = client.post("token/join", &request).await?;
     print(&args.admin, &issued, || format!("{}\n", issued.token))
+}
+
+#[expect(clippy::ptr_arg, reason = "it renders the type of the response")]
+fn join_tokens(tokens: &Vec<JoinTokenInfo>) -> String {
+    let mut rows = vec![
+        ["ID", "EXPIRES", "USES", "USED BY"]
+            .map(str::to_owned)
+            .to_vec(),
+    ];
+    rows.extend(tokens.iter().map(|token| {
+        let expires = UNIX_EPOCH + Duration::from_millis(token.expires_ms);
+        vec![
+            token.id.clone(),
+            humantime::format_rfc3339_seconds(expires).to_string(),
+            format!("{} of {}", token.used_by.len(), token.uses),
+            token.used_by.join(", "),
+        ]
+    }));
+    crate::render::table(&rows)
+}
+
+async fn revoke(args: &RevokeArgs) -> Result<()> {
+    let path = format!("token/join/{}/revoke", args.id);
+    let token: JoinTokenInfo = client(&args.admin)?.post(&path, &json!({})).await?;
+    print(&args.admin, &token, || {
+        format!("join token {} is revoked\n", token.id)
+    })
 }
 
 async fn rotate(args: &ChangeArgs) -> Result<()> {

@@ -81,3 +81,10 @@ pub(super) fn say_if_open(text: &str) -> Result<bool> {
         written => Ok(written.is_ok()),
     }
 }
+
+/// Prints warnings of the cluster on standard error.
+pub(crate) fn warn(warnings: &[String]) {
+    for warning in warnings {
+        eprintln!("warning: {}", crate::render::printable(warning));
+    }
+}

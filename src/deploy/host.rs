@@ -14,6 +14,7 @@ use enfilade_admin::join::token::JoinToken;
 use enfilade_admin::model::{self, BootstrapRequest};
 use enfilade_cli::commands::say;
 use enfilade_crypto::tls::peer::Mode;
+use enfilade_gateway::proxy::TrustedProxy;
 use enfilade_host::credentials::{PASSWORD_VARIABLE, RootCredentials, Token, USER_VARIABLE};
 use enfilade_host::files::{self, Secrecy};
 use enfilade_host::lock::FolderLock;
@@ -67,7 +68,10 @@ pub(super) struct HostArgs {
     data_port: u16,
     /// Configuration file to write; the token and the credentials are written next to it.
     #[arg(long, value_name = "FILE", default_value = CONFIG_DEFAULT)]
-    config: PathBuf,
+    pub(super) config: PathBuf,
+    /// Address or network of a proxy whose X-Forwarded-For and -Proto count; repeatable.
+    #[arg(long = "trusted-proxy", value_name = "CIDR", value_delimiter = ',')]
+    trusted_proxies: Vec<TrustedProxy>,
     /// Folder for the node's state and its metadata replicas.
     #[arg(long, value_name = "DIR", default_value = "/var/lib/enfilade")]
     state: PathBuf,
@@ -391,6 +395,7 @@ impl Host {
             credentials_file: Some(self.credentials_file()),
             admin,
             tls: Default::default(),
+            trusted_proxies: self.args.trusted_proxies.clone(),
             kms: None,
             extractor: None,
             meta: Some(MetaConfig {

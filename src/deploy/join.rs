@@ -7,6 +7,7 @@ use clap::Args;
 use enfilade_admin::client::AdminClient;
 use enfilade_admin::join::enrolment;
 use enfilade_admin::join::token::JoinToken;
+use enfilade_admin::local::host_name;
 use enfilade_admin::model::join::ChainMembers;
 use enfilade_host::credentials::RootCredentials;
 use enfilade_placement::{ChainId, EnclosureId, Topology};
@@ -40,7 +41,9 @@ pub(crate) struct JoinArgs {
 /// # Errors
 /// When a check fails, in which case nothing has changed, or a later step does.
 pub(crate) async fn run(args: JoinArgs) -> Result<()> {
-    let token = read_token(&args.token)?;
+    let machine = std::fs::read_to_string("/etc/machine-id").unwrap_or_default();
+    let holder = format!("{machine} {} {:?}", host_name(), args.host.config);
+    let token = read_token(&args.token)?.held_by(&holder);
     let flags = format!("{:?} {:?} {:?}", args.chain, args.after, args.replace);
     let host = Host::inspect(args.host, false, &flags)?;
     let (admission, local) = enrolment::redeem(&token, &[]).await?;

@@ -14,6 +14,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use enfilade_formats::External;
+use enfilade_gateway::proxy::TrustedProxy;
 use enfilade_placement::units::ByteSize;
 use enfilade_placement::{ChainId, DriveId, EnclosureId, Topology};
 use serde::{Deserialize, Serialize};
@@ -68,6 +69,9 @@ pub struct NodeConfig {
     /// A file with the root credentials; `ENFILADE_ROOT_*` take precedence.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub credentials_file: Option<PathBuf>,
+    /// The proxies whose forwarding headers name the client, on the S3 and the admin port.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub trusted_proxies: Vec<TrustedProxy>,
     /// Metrics, health and the admin API.
     pub admin: AdminConfig,
     /// The certificate for clients, and whether plaintext is refused.

@@ -8,7 +8,6 @@ use enfilade_admin::api::routes::Admin;
 use enfilade_core::api::MetadataClient;
 use enfilade_core::env::{self, Env};
 use enfilade_core::workers::Supervisor;
-use enfilade_crypto::Keyring;
 use enfilade_gateway::kms::Kms;
 use enfilade_gateway::{Gateway, GatewaySettings};
 use enfilade_host::limits::Limits;
@@ -32,16 +31,26 @@ pub(crate) struct KeyService {
 }
 
 impl KeyService {
-    /// Sets up Vault if it is configured, and follows its token file until dropped.
+    /// Sets up Vault if it is configured, and renews its token and follows its file until dropped.
     ///
     /// # Errors
     /// When a setting is invalid.
-    pub(crate) fn start(config: Option<KmsConfig>, keyring: Keyring, env: &Env) -> Result<Self> {
+    pub(crate) fn start(config: Option<KmsConfig>, admin: &Admin, env: &Env) -> Result<Self> {
+        let keyring = admin.keyring.clone();
         let workers = Supervisor::new(Arc::clone(&env.clock), CancellationToken::new());
         let kms = match &config {
             Some(config) => Kms::vault(keyring, config.load()?),
             None => Kms::embedded(keyring),
         };
+        kms.register(&admin.registry)?;
+        let _ = admin.kms.set(kms.clone());
+        if config.is_some() {
+            let (kms, env) = (kms.clone(), env.clone());
+            workers.spawn("vault_renewal", move || {
+                let (kms, env) = (kms.clone(), env.clone());
+                async move { kms.renew_vault_token(&*env.clock).await }
+            });
+        }
         if let Some(config) = config.filter(|config| config.token_file.is_some()) {
             let (kms, env) = (kms.clone(), env.clone());
             workers.spawn("vault_token", move || {
@@ -96,6 +105,7 @@ pub(crate) fn build(
     let mut settings = GatewaySettings::new(&credentials.user, &credentials.password);
     settings.path = limits.path.clone();
     settings.view = limits.view.clone();
+    settings.s3.trusted_proxies = admin.proxies.get().cloned().unwrap_or_default();
     settings.s3.domains.extend(domain.cloned());
     let gateway = Gateway::with_keys(
         settings,

@@ -248,11 +248,11 @@ impl Process {
         let registry = Registry::new();
         enfilade_admin::process::register(&registry)?;
         let admin = Admin::new(credentials, transport, config.admin.access(), registry);
-        admin.start_audit(config.audit.as_ref())?;
+        admin.prepare(config.audit.as_ref(), &config.trusted_proxies)?;
         if let Some(meta) = &config.meta {
             admin.local.add_metadata(&meta.folder);
         }
-        let keys = KeyService::start(config.kms.clone(), admin.keyring.clone(), &env)?;
+        let keys = KeyService::start(config.kms.clone(), &admin, &env)?;
         // These cannot fail: each is the only `set`.
         let _ = admin.enclosures.set(Arc::new(NoEnclosures));
         let mut meta_socket = meta_socket;

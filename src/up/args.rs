@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use clap::Args;
+use enfilade_gateway::proxy::TrustedProxy;
 use enfilade_host::layout::DATA_DEFAULT;
 use enfilade_host::limits::named_value;
 use enfilade_host::settings::access::AdminAccess;
@@ -55,6 +56,9 @@ pub(crate) struct UpArgs {
     /// Base domain for virtual-hosted-style requests (BUCKET.HOST).
     #[arg(long, value_name = "HOST")]
     pub(crate) domain: Option<String>,
+    /// Address or network of a proxy whose X-Forwarded-For and -Proto count; repeatable.
+    #[arg(long = "trusted-proxy", value_name = "CIDR", value_delimiter = ',')]
+    pub(crate) trusted_proxies: Vec<TrustedProxy>,
     /// Runs each enclosure in its own process.
     #[arg(long)]
     pub(crate) processes: bool,

@@ -91,8 +91,8 @@ pub(crate) async fn run(args: UpArgs) -> Result<()> {
         // Cannot fail: this is the only `set`.
         let _ = admin.copy.set(id.clone());
     }
-    admin.start_audit(audit.as_ref())?;
-    let keys = KeyService::start(vault, admin.keyring.clone(), &env)?;
+    admin.prepare(audit.as_ref(), &args.trusted_proxies)?;
+    let keys = KeyService::start(vault, &admin, &env)?;
     let startup = Startup {
         args,
         limits,

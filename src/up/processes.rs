@@ -439,6 +439,7 @@ fn configure(setup: &ClusterSetup, args: &UpArgs, env: &Env) -> Result<Vec<NodeC
             }),
             gateway: None,
             tls: TlsConfig::from(&args.tls).for_child(),
+            trusted_proxies: args.trusted_proxies.clone(),
             kms: kms.clone(),
             extractor: setup.extractor.clone(),
             audit: audit.as_ref().map(|audit| audit.for_child(member.id)),

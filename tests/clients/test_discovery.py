@@ -80,10 +80,10 @@ def free_addresses(count):
 
 
 @contextmanager
-def gateway(server, folder):
+def gateway(server, folder, addresses=None, settings=""):
     """Runs a gateway-only process. Yields it with its admin and S3 addresses."""
-    folder.mkdir()
-    admin, s3 = free_addresses(2)
+    folder.mkdir(exist_ok=True)
+    admin, s3 = addresses or free_addresses(2)
     topology = json.loads(get(f"{server.url('admin')}/admin/v1/topology", keys=ROOT))
     replicas = ", ".join(
         f'{{ enclosure = {number}, address = "{one["meta_address"]}" }}'
@@ -92,6 +92,7 @@ def gateway(server, folder):
     (folder / "node.toml").write_text(f"""
         folder = "state"
         roles = ["gateway"]
+        {settings}
         token_file = "{server.folder}/data/token"
         metadata = [{replicas}]
         admin = {{ listen = "{admin}" }}

@@ -27,6 +27,7 @@ REPAIR_ALERTS = "EnfiladeDriveFailing|EnfiladeVolumes.*|EnfiladeFragmentsNotRepa
 NAS_NEEDS = ("root", "fuse", "loop")
 # These metrics keep their rows if the run misses them.
 RARE = {
+    "enfilade_vault_failing",
     # Only a race with a failure produces it.
     "enfilade_storage_node_refused_total",
     # They need block devices, and all but `info` need NVMe.

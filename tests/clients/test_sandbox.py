@@ -53,6 +53,11 @@ def limits(pid):
     return {row[4:26].strip(): row[26:].split()[0] for row in rows}
 
 
+def filters(pid):
+    status = Path(f"/proc/{pid}/status").read_text()
+    return int(status.split("Seccomp_filters:")[1].split()[0])
+
+
 def is_running(pid):
     try:
         return "State:\tZ" not in Path(f"/proc/{pid}/status").read_text()
@@ -77,6 +82,7 @@ def test_a_child_is_limited_and_ends_when_its_client_leaves(s3, bucket):
     assert int(found["core file size"]) <= 1
     status = Path(f"/proc/{child}/status").read_text()
     assert "Threads:\t1\n" in status and "NoNewPrivs:\t1\n" in status
+    wait_for(lambda: filters(child) == filters(os.getpid()) + 1)
     events.close()
     wait_for(lambda: not Path(f"/proc/{child}").exists())
 

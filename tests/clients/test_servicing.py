@@ -268,3 +268,25 @@ def test_the_old_host_releases_a_drive_that_has_moved(enclosure):
             mounts = host.run("findmnt", "--fstab")
             assert drive["folder"] not in mounts
             assert pulled["folder"] in mounts and pulled["id"] in config.read_text()
+
+
+def test_a_join_token_is_listed_used_up_and_revoked(enclosure):
+    def join(token, number):
+        flags = f"--address 127.0.0.1 --s3-port 0 --admin-port 910{number} --meta-port 710{number}"
+        flags += f" --data-port 720{number} --state /mnt/state{number} --allow-folders"
+        flags += f" --config /mnt/config{number}/node.toml --drives /mnt/drive{number}"
+        enclosure.host.path(f"/mnt/drive{number}").mkdir(exist_ok=True)
+        return ("join", token["token"], *flags.split())
+
+    with enclosure.create(3):
+        once, other = (enclosure.json("cluster", "token", "join", "--uses", n) for n in "12")
+        # A command that fails a check can be repeated.
+        assert "does not exist" in enclosure.attempt(*join(once, 1), "--after", "9").stderr
+        with enclosure.serve(enclosure.line(*join(once, 1))):
+            wait_for(lambda: len(enclosure.json("enclosure", "list")) == 2)
+            assert "is used up" in enclosure.attempt(*join(once, 2)).stderr
+            listed = enclosure.json("cluster", "token", "list")
+            uses = {one["id"]: one["used_by"] for one in listed}
+            assert uses == {once["id"]: ["127.0.0.1"], other["id"]: []}
+            enclosure.json("cluster", "token", "revoke", other["id"])
+            assert "was revoked" in enclosure.attempt(*join(other, 2)).stderr

@@ -7,6 +7,7 @@ import random
 import re
 import socket
 import subprocess
+import urllib.request
 from contextlib import suppress
 from dataclasses import dataclass
 
@@ -148,3 +149,27 @@ def test_an_outage_of_vault_affects_only_its_objects(vault, s3, bucket):
     vault.process.wait()
     check_outage()
     s3.delete_object(Bucket=bucket, Key="secret")
+
+
+def test_a_token_is_renewed_and_its_revocation_is_reported(vault, tmp_path):
+    vault.post("sys/policies/acl/enfilade", policy=POLICY)
+    auth = vault.post("auth/token/create", policies=["enfilade"], period="15s")["auth"]
+    flags = ["--drives", "1", "--vault-address", f"http://{vault.address}"]
+    with cluster.start(tmp_path, *flags, env={"VAULT_TOKEN": auth["client_token"]}) as server:
+
+        def age():
+            data = vault.post("auth/token/lookup", token=auth["client_token"])["data"]
+            return data.get("last_renewal_time", 0) - data["creation_time"]
+
+        def is_failing():
+            with urllib.request.urlopen(f"{server.url('admin')}/metrics") as response:
+                return b"enfilade_vault_failing 1" in response.read()
+
+        cluster.wait_for(lambda: age() > 15)
+        s3 = server.client("s3")
+        s3.create_bucket(Bucket="data")
+        put(s3, "data", "late")
+        assert not is_failing() and "Vault" not in server.admin("status")
+        vault.post("auth/token/revoke", token=auth["client_token"])
+        cluster.wait_for(is_failing)
+        assert "Vault is failing" in server.admin("status")

@@ -77,9 +77,32 @@ pub struct AccessRecord {
     pub is_cut_short: bool,
     /// The keys that a `DeleteObjects` request began to delete: at most 1,000.
     pub deletions: Vec<Deletion>,
+    /// The options and the document of a change, without secrets.
+    pub parameters: serde_json::Map<String, serde_json::Value>,
 }
 
+/// The headers that decide a change's access, protection or place. None carries a key.
+const OPTIONS: &str = "acl bucket-object-lock-enabled bypass-governance-retention \
+    grant-full-control grant-read grant-read-acp grant-write grant-write-acp \
+    object-lock-legal-hold object-lock-mode object-lock-retain-until-date object-ownership \
+    server-side-encryption server-side-encryption-aws-kms-key-id \
+    server-side-encryption-customer-algorithm storage-class tagging";
+
 impl AccessRecord {
+    pub(crate) fn note_options(&mut self, headers: &http::HeaderMap) {
+        for (name, value) in headers {
+            self.note_option(name.as_str(), value.as_bytes());
+        }
+    }
+
+    pub(crate) fn note_option(&mut self, name: &str, value: &[u8]) {
+        let is_listed = |name: &&str| OPTIONS.split(' ').any(|option| option == *name);
+        if let Some(name) = name.strip_prefix("x-amz-").filter(is_listed) {
+            let value = bounded(&String::from_utf8_lossy(value), KEY_LEN_MAX);
+            self.parameters.insert(name.to_owned(), value.into());
+        }
+    }
+
     /// A short name for grouping: `root`, the name of a user, `role/NAME`, `anonymous`, or
     /// `(unauthenticated)` if the request names an access key that was not verified.
     pub fn user(&self) -> Cow<'_, str> {

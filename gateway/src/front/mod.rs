@@ -5,9 +5,11 @@ pub(crate) mod auth;
 pub(crate) mod form;
 #[cfg(any(test, feature = "test-util"))]
 pub mod fuzz;
+pub mod proxy;
 pub(crate) mod request;
 pub(crate) mod s3;
 pub mod search;
 pub mod select;
 pub(crate) mod service;
 pub(crate) mod sts;
+pub mod throttle;

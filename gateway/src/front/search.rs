@@ -31,6 +31,10 @@ const PAGE_TIME: Duration = Duration::from_secs(1);
 /// A page is full once its objects take this many bytes.
 const PAGE_BYTES_MAX: usize = 2 << 20;
 
+/// The refusal of an expression that an older partition could not parse.
+pub const NEEDS_LEVEL_3: &str = "size units, ILIKE and DATE() need cluster level 3: upgrade every \
+    process, then run `enfilade upgrade finish`";
+
 /// A request for one page of a search.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -58,7 +62,7 @@ pub struct SearchRequest {
 pub struct Requester {
     /// The principal.
     pub caller: Caller,
-    /// The address of the socket's peer.
+    /// The address of the client.
     pub peer: Option<IpAddr>,
     /// Whether the connection uses TLS.
     pub secure: bool,
@@ -73,6 +77,8 @@ pub struct SearchResults {
     pub objects: Vec<String>,
     /// The token of the next page; `None` at the end. An empty page can have a successor.
     pub next: Option<String>,
+    /// The parts of the expression that are unlikely to mean what was typed.
+    pub warnings: Vec<String>,
 }
 
 /// A search that was refused or has failed.
@@ -137,6 +143,9 @@ async fn collect(
         scanned_max: 0,
     };
     let filter = compile(query.condition.clone()).await?;
+    if filter.needs_level_3() && !backend.is_level_3() {
+        return Err(errors::invalid_argument(NEEDS_LEVEL_3));
+    }
     let is_wanted = |key: &String| {
         key.starts_with(&request.prefix) && request.key.as_ref().is_none_or(|one| one == key)
     };
@@ -152,6 +161,7 @@ async fn collect(
         viewer.pass().charge(found.scanned).await;
         let mut last = None;
         for (key, record) in found.matches.iter().filter(|(key, _)| is_wanted(key)) {
+            tokio::task::coop::consume_budget().await;
             let Some(sight) = viewer.sight(backend, key, record, &filter) else {
                 continue;
             };
@@ -176,7 +186,12 @@ async fn collect(
     };
     let next = next.map(|next| token::seal(backend, bucket, &next));
     let next = next.transpose()?;
-    Ok(SearchResults { objects, next })
+    let warnings = filter.warnings();
+    Ok(SearchResults {
+        objects,
+        next,
+        warnings,
+    })
 }
 
 /// Returns the size of the page.

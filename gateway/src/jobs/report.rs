@@ -4,6 +4,7 @@ use enfilade_core::api::MetadataClient;
 use enfilade_core::api::document::Documents;
 use enfilade_core::api::error::MetadataError;
 use enfilade_core::api::root::RootView;
+use enfilade_core::api::search::Filter;
 use enfilade_core::api::work::{JobId, Queue, Task, WorkStatus};
 use serde::{Deserialize, Serialize};
 
@@ -58,6 +59,9 @@ pub struct JobReport {
     /// The charges that a dry run expects.
     #[serde(default)]
     pub bill: Option<Bill>,
+    /// The parts of its search expression that are unlikely to mean what was typed.
+    #[serde(default)]
+    pub warnings: Vec<String>,
 }
 
 /// The part of a job in one partition, or a slice of that.
@@ -261,6 +265,13 @@ fn describe(
         tasks,
         waiting,
         bill: record.bill,
+        warnings: match spec {
+            JobSpec::Move {
+                condition: Some(condition),
+                ..
+            } => Filter::new(condition).map_or_else(|_| Vec::new(), |it| it.warnings()),
+            _ => Vec::new(),
+        },
     }
 }
 

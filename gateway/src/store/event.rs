@@ -35,6 +35,9 @@ pub(crate) struct Event {
     /// The storage class or tier that the version was written or moved to.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     class: Option<String>,
+    /// The request that caused it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    request_id: Option<u64>,
 }
 
 impl Event {
@@ -46,9 +49,9 @@ impl Event {
         origin: Origin<'_>,
         class: Option<&str>,
     ) -> Self {
-        let (principal, address) = match origin {
-            Origin::Client(actor) | Origin::Site(actor) => (actor.principal, actor.address),
-            Origin::Cluster => ("enfilade", None),
+        let (principal, address, request_id) = match origin {
+            Origin::Client(by) | Origin::Site(by) => (by.principal, by.address, by.request_id),
+            Origin::Cluster => ("enfilade", None, None),
         };
         Self {
             name: name.to_owned(),
@@ -60,6 +63,7 @@ impl Event {
             principal: principal.chars().take(PRINCIPAL_LEN_MAX).collect(),
             address,
             class: class.map(str::to_owned),
+            request_id,
         }
     }
 
@@ -85,7 +89,9 @@ impl Event {
             "key": key.replace("%2F", "/"),
             "sequencer": format!("{sequence:016X}"),
         });
-        if version.kind == VersionKind::Object && !version.removed {
+        // Parsers require these fields in every event but a delete.
+        if !self.name.contains(":Delete") || version.kind == VersionKind::Object && !version.removed
+        {
             object["size"] = version.len.into();
             object["eTag"] = version.etag.as_str().into();
         }
@@ -98,6 +104,9 @@ impl Event {
         let address = self
             .address
             .map(|address| address.to_canonical().to_string());
+        // Parsers accept only an address, or the name by which S3 marks its own actions.
+        let address = address.as_deref().unwrap_or("s3.amazonaws.com");
+        let id = format!("{:016X}", self.request_id.unwrap_or(sequence));
         let mut record = json!({
             "eventVersion": "2.1",
             "eventSource": "aws:s3",
@@ -105,8 +114,8 @@ impl Event {
             "eventTime": iso8601::format(self.time_ms),
             "eventName": self.name,
             "userIdentity": { "principalId": self.principal },
-            "requestParameters": { "sourceIPAddress": address.unwrap_or_default() },
-            "responseElements": {},
+            "requestParameters": { "sourceIPAddress": address },
+            "responseElements": { "x-amz-request-id": id, "x-amz-id-2": id },
             "s3": {
                 "s3SchemaVersion": "1.0",
                 "configurationId": self.subscription,

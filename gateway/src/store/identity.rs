@@ -19,8 +19,14 @@ use parking_lot::RwLock;
 use sha2::{Digest, Sha256};
 use subtle::ConstantTimeEq;
 
-/// The longest session token. It must fit in the 8 KiB of a request's headers.
-pub(crate) const TOKEN_LEN_MAX: usize = 6 << 10;
+/// The longest session token. Its header must fit in the 8 KiB that proxies allow for a line.
+const TOKEN_LEN_MAX: usize = 8000;
+
+/// The longest token of level 2. From level 3, the session of a longer one is compressed.
+const PLAIN_LEN_MAX: usize = 6 << 10;
+
+/// The longest session after decompression.
+const SESSION_LEN_MAX: usize = 64 << 10;
 
 /// The most cached sessions. A full cache is emptied.
 const SESSIONS_MAX: usize = 2048;
@@ -196,10 +202,24 @@ impl Identities {
         }
     }
 
-    /// Encrypts a session into its token.
-    pub(crate) fn seal(&self, session: &Session) -> Result<String, CryptoError> {
+    /// Encrypts a session into its token, unless it is too large.
+    pub(crate) fn seal(
+        &self,
+        session: &Session,
+        packs: bool,
+    ) -> Result<Option<String>, CryptoError> {
         let json = serde_json::to_vec(session).expect("a session has only strings and numbers");
-        Ok(URL_SAFE_NO_PAD.encode(self.keyring.seal(SESSION_CONTEXT, &json)?))
+        let seal = |bytes: &[u8], max| {
+            let token = URL_SAFE_NO_PAD.encode(self.keyring.seal(SESSION_CONTEXT, bytes)?);
+            Ok((token.len() <= max).then_some(token))
+        };
+        match seal(&json, PLAIN_LEN_MAX)? {
+            None if packs && json.len() <= SESSION_LEN_MAX => {
+                let packed = zstd::bulk::compress(&json, 9);
+                packed.map_or(Ok(None), |packed| seal(&packed, TOKEN_LEN_MAX))
+            }
+            plain => Ok(plain),
+        }
     }
 
     /// Decrypts a token. The session may have expired or been revoked.
@@ -210,7 +230,12 @@ impl Identities {
         let sealed = (token.len() <= TOKEN_LEN_MAX).then(|| URL_SAFE_NO_PAD.decode(token).ok());
         let sealed = sealed.flatten().ok_or(IdentityError::InvalidToken)?;
         match self.keyring.open(SESSION_CONTEXT, &sealed) {
-            Ok(json) => serde_json::from_slice(&json).map_err(|_| IdentityError::InvalidToken),
+            Ok(mut json) => {
+                if !json.starts_with(b"{") {
+                    json = zstd::bulk::decompress(&json, SESSION_LEN_MAX).unwrap_or_default();
+                }
+                serde_json::from_slice(&json).map_err(|_| IdentityError::InvalidToken)
+            }
             // Any other unknown key means a forged token, or one of another cluster.
             Err(error @ CryptoError::MissingKey(id)) if is_declared(documents, &id.to_string()) => {
                 Err(IdentityError::Unavailable(error.to_string()))
@@ -380,7 +405,28 @@ mod tests {
             role: None,
             policy: None,
         };
-        identities.seal(&session).unwrap()
+        identities.seal(&session, false).unwrap().unwrap()
+    }
+
+    #[test]
+    fn a_session_with_200_groups_fits_from_level_3() {
+        let (identities, env) = (
+            Identities::new("a", "b", Keyring::ephemeral()),
+            Env::seeded(1),
+        );
+        let documents = Documents::default();
+        let mut session = identities
+            .open(&documents, &root_token(&identities))
+            .unwrap();
+        let group = |_| enfilade_placement::DriveId::new(env.random.next_u128()).to_string();
+        session.source = SessionSource::WebIdentity(enfilade_iam::WebIdentity {
+            provider: "entra".to_owned(),
+            provider_id: String::new(),
+            claims: [("groups".to_owned(), (0..200).map(group).collect())].into(),
+        });
+        assert_eq!(identities.seal(&session, false), Ok(None));
+        let token = identities.seal(&session, true).unwrap().unwrap();
+        assert_eq!(identities.open(&documents, &token), Ok(session));
     }
 
     #[test]

@@ -3,6 +3,7 @@
 //! The first byte of a wrapped key says which of the two wrapped it, so objects stay readable
 //! when Vault is configured later.
 
+mod metrics;
 #[cfg(test)]
 mod tests;
 mod vault;
@@ -11,6 +12,7 @@ use std::sync::Arc;
 
 use enfilade_core::api::document::{DocumentKey, Documents};
 use enfilade_core::api::extension::{Encryption, KeySource};
+use enfilade_core::env::Clock;
 use enfilade_crypto::{CryptoError, DataKey, Keyring};
 
 use vault::Vault;
@@ -55,6 +57,7 @@ impl From<CryptoError> for KmsError {
 pub struct Kms {
     keyring: Keyring,
     vault: Option<Arc<Vault>>,
+    new_token: Arc<tokio::sync::Notify>,
 }
 
 impl Kms {
@@ -63,6 +66,7 @@ impl Kms {
         Self {
             keyring,
             vault: None,
+            new_token: Arc::default(),
         }
     }
 
@@ -71,6 +75,7 @@ impl Kms {
         Self {
             keyring,
             vault: Some(Arc::new(Vault::new(settings))),
+            new_token: Arc::default(),
         }
     }
 
@@ -81,9 +86,31 @@ impl Kms {
 
     /// Replaces the token for later requests to Vault.
     pub fn set_vault_token(&self, token: String) {
-        if let Some(vault) = &self.vault {
-            vault.set_token(token);
+        if self.vault.as_ref().is_some_and(|it| it.set_token(&token)) {
+            self.new_token.notify_one();
         }
+    }
+
+    /// Keeps the Vault token from expiring. It never returns if Vault is configured.
+    pub async fn renew_vault_token(&self, clock: &dyn Clock) {
+        while let Some(vault) = &self.vault {
+            let pause = vault.renew().await;
+            tokio::select! {
+                () = clock.sleep(pause) => {}
+                () = self.new_token.notified() => {}
+            }
+        }
+    }
+
+    /// The cause for which Vault is failing.
+    pub fn vault_fault(&self) -> Option<String> {
+        self.vault.as_ref()?.fault()
+    }
+
+    /// Registers the metric of Vault, if that is configured.
+    pub fn register(&self, registry: &prometheus::Registry) -> prometheus::Result<()> {
+        let mut vault = self.vault.iter();
+        vault.try_for_each(|vault| registry.register(Box::new(vault.failing.clone())))
     }
 
     /// Wraps `key` with the master key that `source` names.

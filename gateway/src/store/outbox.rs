@@ -36,6 +36,7 @@ pub(crate) enum Origin<'a> {
 pub(crate) struct Actor<'a> {
     pub(crate) principal: &'a str,
     pub(crate) address: Option<IpAddr>,
+    pub(crate) request_id: Option<u64>,
 }
 
 /// The way in which an object was created.

@@ -8,12 +8,14 @@ use axum::middleware::Next;
 use axum::response::Response;
 use enfilade_core::env::Env;
 use enfilade_gateway::access::AccessRecord;
+use enfilade_gateway::remotes::abridged;
 use enfilade_host::audit::{AdminRecord, AuditLog};
 use enfilade_iam::Caller;
 use http::header::USER_AGENT;
 use http::request::Parts;
-use http::{HeaderValue, StatusCode};
+use http::{HeaderValue, Method, StatusCode, Uri};
 use parking_lot::Mutex;
+use serde_json::Value;
 
 use super::routes::{Admin, PREFIX};
 use crate::server::Client;
@@ -74,7 +76,7 @@ pub(super) async fn record(
     let record = describe(&request, &env);
     let id = format!("{:016X}", record.access.request_id);
     let mut pending = Pending {
-        is_due: is_sensitive(&request),
+        is_due: is_sensitive(request.method(), request.uri()),
         log,
         draft: Draft(Arc::new(Mutex::new(Some(record)))),
         began: env.clock.now(),
@@ -86,6 +88,10 @@ pub(super) async fn record(
     let mut is_refused = false;
     pending.draft.edit(|record| {
         record.status = Some(status.as_u16());
+        // Nothing has changed, and a secret may be in the wrong field.
+        if status == StatusCode::BAD_REQUEST {
+            record.parameters.clear();
+        }
         is_refused = status == StatusCode::UNAUTHORIZED && record.access_key.is_some();
     });
     // A stale signature is a step of the signature protocol: the client repeats the request.
@@ -98,13 +104,13 @@ pub(super) async fn record(
 }
 
 /// Whether a request can change something, or reads the cluster's token.
-fn is_sensitive(request: &Request) -> bool {
-    let path = request.uri().path();
+fn is_sensitive(method: &Method, uri: &Uri) -> bool {
+    let path = uri.path();
     let route = path.strip_prefix(PREFIX).unwrap_or_default();
     match route.split('/').nth(1).unwrap_or_default() {
         "token" => true,
         "activity" | "explain" | "plan" | "top" => false,
-        _ => !request.method().is_safe() && path != "/console/api/allowed",
+        _ => !method.is_safe() && path != "/console/api/allowed",
     }
 }
 
@@ -140,6 +146,52 @@ pub(super) fn claim(parts: &Parts, access_key: &str) {
 pub(super) fn verified(parts: &Parts, caller: &Caller) {
     if let Some(draft) = parts.extensions.get::<Draft>() {
         draft.edit(|record| record.caller = Some(caller.clone()));
+    }
+}
+
+/// Whether the request's line is to have the fields of its body. A keyring is all secret, and a
+/// search changes nothing.
+pub(super) fn wants_parameters(parts: &Parts) -> bool {
+    parts.extensions.get::<Draft>().is_some()
+        && is_sensitive(&parts.method, &parts.uri)
+        && !matches!(
+            parts.uri.path().split('/').nth(3),
+            Some("keyring" | "search")
+        )
+}
+
+/// Notes the fields of a request's body, without secrets.
+pub(super) fn note_parameters(parts: &Parts, body: &[u8]) {
+    let (mut body, draft) = (
+        serde_json::from_slice(body).unwrap_or_default(),
+        parts.extensions.get::<Draft>(),
+    );
+    redact(&mut body);
+    if let (Value::Object(fields), Some(draft)) = (body, draft) {
+        draft.edit(|record| record.parameters = fields);
+    }
+}
+
+fn redact(value: &mut Value) {
+    const SECRETS: [&str; 4] = ["credential", "pass", "secret", "token"];
+    match value {
+        Value::Object(fields) => {
+            fields.retain(|_, value| !value.is_null());
+            for (name, value) in fields {
+                match SECRETS
+                    .iter()
+                    .any(|word| name.to_lowercase().contains(word))
+                {
+                    true if value.is_string() || value.is_object() => *value = "(secret)".into(),
+                    _ => redact(value),
+                }
+            }
+        }
+        Value::Array(items) => items.iter_mut().for_each(redact),
+        Value::String(text) if text.to_ascii_lowercase().starts_with("http") => {
+            *text = abridged(text);
+        }
+        _ => {}
     }
 }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use axum::body::{Body, Bytes};
 use axum::extract::{FromRequest as _, Request, State};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
@@ -19,7 +20,6 @@ use hyper::{Method, StatusCode};
 use subtle::ConstantTimeEq as _;
 use tokio::time::timeout;
 
-use super::audit;
 use super::console::protect;
 use super::console::session::{CSRF_HEADER, User};
 use super::error::AdminError;
@@ -27,6 +27,7 @@ use super::extract::RawBody;
 use super::identity::{now_s, time_context};
 use super::routes::{Admin, PREFIX};
 use super::table::{Access, ROUTES};
+use super::{audit, conceal};
 use crate::server::{Client, FromPeer};
 use crate::signature::{CHALLENGE, Message, SESSION_TOKEN, STALE, Signature};
 
@@ -113,7 +114,10 @@ pub(super) async fn authenticate(
         let message = "method not allowed: the admin API accepts only GET and POST";
         return AdminError::new(StatusCode::METHOD_NOT_ALLOWED, message).into_response();
     }
-    let response = next.run(request).await;
+    let (parts, body) = request.into_parts();
+    let hidden = conceal::fields(&parts, route.permission(&parts.method).1);
+    let response = next.run(Request::from_parts(parts, body)).await;
+    let response = conceal::apply(response, hidden).await;
     if from_console {
         return protect(response);
     }
@@ -127,9 +131,7 @@ async fn admit(admin: &Admin, route: &Route, request: Request) -> Result<Request
         User::of(admin, &parts).await?.credential.caller
     } else if let Some(signature) = Signature::parse(authorization) {
         // Read first: refusing with an unread body would close the connection under the retry.
-        let read = timeout(BODY_TIMEOUT, RawBody::from_request(Request::new(body), &())).await;
-        let RawBody(bytes) =
-            read.map_err(|_| AdminError::bad_request("the request body did not arrive in time"))??;
+        let bytes = read_body(body).await?;
         if !admin.replays.is_fresh(&signature) {
             return Err(Refusal::Stale);
         }
@@ -143,13 +145,9 @@ async fn admit(admin: &Admin, route: &Route, request: Request) -> Result<Request
             target,
             body: &bytes,
         };
-        if !signature.covers(
-            &credential.secret_key,
-            header(&parts, SESSION_TOKEN),
-            &message,
-        ) {
-            return Err(wrong_credentials().into());
-        }
+        let token = header(&parts, SESSION_TOKEN);
+        let is_right = signature.covers(&credential.secret_key, token, &message);
+        judge(admin, &parts, Some(&signature.access_key), is_right).await?;
         if !admin.replays.consume(&signature) {
             return Err(Refusal::Stale);
         }
@@ -171,18 +169,46 @@ async fn admit(admin: &Admin, route: &Route, request: Request) -> Result<Request
             return Err(AdminError::new(StatusCode::FORBIDDEN, message).into());
         }
         let credential = credential(admin, route, &parts, &user).await?;
-        if !bool::from(credential.secret_key.as_bytes().ct_eq(password.as_bytes())) {
-            return Err(wrong_credentials().into());
-        }
+        let is_right = credential.secret_key.as_bytes().ct_eq(password.as_bytes());
+        judge(admin, &parts, Some(&user), is_right.into()).await?;
         credential.caller
     } else {
         let message = "authentication required: sign the request, or use HTTP Basic if enabled";
         return Err(unauthorized(message).into());
     };
     audit::verified(&parts, &caller);
+    if audit::wants_parameters(&parts) {
+        let bytes = read_body(body).await?;
+        audit::note_parameters(&parts, &bytes);
+        body = bytes.into();
+    }
     authorize(&caller, route, &parts)?;
     parts.extensions.insert(caller);
     Ok(Request::from_parts(parts, body))
+}
+
+async fn read_body(body: Body) -> Result<Bytes, AdminError> {
+    let read = timeout(BODY_TIMEOUT, RawBody::from_request(Request::new(body), &())).await;
+    let late = |_| AdminError::bad_request("the request body did not arrive in time");
+    Ok(read.map_err(late)??.0)
+}
+
+/// Reveals whether the secret of a known key was right, at the pace that earlier failures allow.
+async fn judge(
+    admin: &Admin,
+    parts: &Parts,
+    key: Option<&str>,
+    is_right: bool,
+) -> Result<(), AdminError> {
+    let peer = parts.extensions.get::<Client>().and_then(|it| it.peer);
+    let proof = parts.extensions.get().cloned().unwrap_or_default();
+    let clock = Env::real().clock;
+    let paced = admin.throttle.pace(&*clock, &proof, (peer, key), !is_right);
+    let text = "too many requests from this address have failed authentication; correct their \
+                credentials, and retry";
+    let limited = |_| AdminError::new(StatusCode::TOO_MANY_REQUESTS, text);
+    paced.await.map_err(limited)?;
+    is_right.then_some(()).ok_or_else(wrong_credentials)
 }
 
 /// Whether a web page of another host or port made the request.
@@ -212,7 +238,16 @@ async fn credential(
     let may_be_stale = matches!(route, Route::Probe(_));
     let token = header(parts, SESSION_TOKEN);
     audit::claim(parts, audit::UNKNOWN_KEY);
-    let credential = look_up(admin, access_key, token, may_be_stale).await?;
+    let found = look_up(admin, access_key, token, may_be_stale).await;
+    if found
+        .as_ref()
+        .is_err_and(|it| it.status == StatusCode::UNAUTHORIZED)
+        && let Err(error) = judge(admin, parts, None, false).await
+        && error.status != StatusCode::UNAUTHORIZED
+    {
+        return Err(error);
+    }
+    let credential = found?;
     audit::claim(parts, access_key);
     Ok(credential)
 }

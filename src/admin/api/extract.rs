@@ -155,14 +155,8 @@ impl Cluster {
         level: Level,
         feature: &str,
     ) -> Result<(), AdminError> {
-        let level = level.get();
-        if timeout(FACTS_TIMEOUT, self.view()).await??.level >= level {
-            return Ok(());
-        }
-        Err(AdminError::conflict(format!(
-            "{feature} needs feature level {level}: upgrade every process, then run `enfilade \
-             upgrade finish`"
-        )))
+        let view = timeout(FACTS_TIMEOUT, self.view()).await??;
+        require_level(&view, level, feature)
     }
 
     /// Reads the current documents.
@@ -203,6 +197,22 @@ impl Cluster {
     ) -> Result<RootReply, AdminError> {
         timeout(FACTS_TIMEOUT, self.submit(command)).await?
     }
+}
+
+/// Fails with 409 unless the cluster of `view` has reached a level.
+pub(super) fn require_level(
+    view: &RootView,
+    level: Level,
+    feature: &str,
+) -> Result<(), AdminError> {
+    let level = level.get();
+    if view.level >= level {
+        return Ok(());
+    }
+    Err(AdminError::conflict(format!(
+        "{feature} needs feature level {level}: upgrade every process, then run `enfilade upgrade \
+         finish`"
+    )))
 }
 
 /// Control over enclosure processes. Responds with 503 until the process has set it up.

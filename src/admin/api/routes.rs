@@ -11,7 +11,10 @@ use enfilade_core::env::Env;
 use enfilade_crypto::Keyring;
 use enfilade_gateway::Gateway;
 use enfilade_gateway::identity::Identities;
+use enfilade_gateway::kms::Kms;
+use enfilade_gateway::proxy::TrustedProxy;
 use enfilade_gateway::remotes::Remotes;
+use enfilade_gateway::throttle::Throttle;
 use enfilade_host::activity::Activity;
 use enfilade_host::audit::AuditLog;
 use enfilade_host::credentials::RootCredentials;
@@ -38,6 +41,9 @@ use crate::{Enclosures, model};
 
 /// The prefix of all routes that require authentication.
 pub(super) const PREFIX: &str = "/admin/v1";
+
+/// Stands for Vault among the remotes. No remote can have this name.
+pub(super) const VAULT: &str = "(vault)";
 
 /// The state of the admin API. The server starts first, and the process fills in each `OnceLock` as
 /// the service becomes available.
@@ -68,6 +74,10 @@ pub struct Admin {
     pub remotes: OnceLock<Weak<Remotes>>,
     /// The id of this copy, if the cluster's folder was copied from another.
     pub copy: OnceLock<String>,
+    /// The proxies whose forwarding headers name the client. Set before any request is served.
+    pub proxies: OnceLock<Vec<TrustedProxy>>,
+    /// The key management service.
+    pub kms: OnceLock<Kms>,
     /// The audit log, if it is on.
     pub audit: OnceLock<Arc<AuditLog>>,
     /// Set when startup is complete.
@@ -86,6 +96,7 @@ pub struct Admin {
     pub access: AdminAccess,
     pub(super) identities: Identities,
     pub(super) replays: ReplayGuard,
+    pub(super) throttle: Throttle,
     pub(super) sessions: Sessions,
     pub(super) s3_proxy: Proxy,
     /// Queues this process's edits of identities, which would otherwise only conflict and retry.
@@ -129,6 +140,7 @@ impl Admin {
             access,
             identities,
             replays: ReplayGuard::new(&Env::real()),
+            throttle: Throttle::of_requests(),
             sessions: Sessions::new(Env::real()),
             s3_proxy: Proxy::default(),
             identity_edits: tokio::sync::Mutex::default(),
@@ -142,9 +154,24 @@ impl Admin {
             s3: OnceLock::new(),
             gateway: OnceLock::new(),
             remotes: OnceLock::new(),
+            proxies: OnceLock::new(),
+            kms: OnceLock::new(),
             audit: OnceLock::new(),
             ready: OnceLock::new(),
         })
+    }
+
+    /// Names the trusted proxies, and calls [`Self::start_audit`].
+    ///
+    /// # Errors
+    /// As for that.
+    pub fn prepare(
+        &self,
+        audit: Option<&AuditSettings>,
+        proxies: &[TrustedProxy],
+    ) -> anyhow::Result<()> {
+        let _ = self.proxies.set(proxies.to_vec());
+        self.start_audit(audit)
     }
 
     /// Opens the audit log if it is configured. Call it before any request is served.
@@ -177,10 +204,14 @@ impl Admin {
             .get_or_init(|| DocumentCache::new(Arc::clone(metadata))))
     }
 
-    /// The last error of each remote that is failing for this process's gateway, by name.
+    /// The last error of each remote that is failing for this process's gateway, by name, and
+    /// that of [`VAULT`].
     pub(crate) fn remote_faults(&self) -> BTreeMap<String, String> {
         let remotes = self.remotes.get().and_then(Weak::upgrade);
-        remotes.map(|remotes| remotes.faults()).unwrap_or_default()
+        let mut faults = remotes.map(|remotes| remotes.faults()).unwrap_or_default();
+        let vault = self.kms.get().and_then(Kms::vault_fault);
+        faults.extend(vault.map(|fault| (VAULT.to_owned(), fault)));
+        faults
     }
 
     /// The enclosure processes that this process supervises.

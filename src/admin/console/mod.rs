@@ -2,7 +2,7 @@
 //! The routes are in [`crate::api`].
 
 pub(super) mod assets;
+pub(super) mod oidc;
 pub(super) mod proxy;
 pub(super) mod s3_request;
 pub(super) mod sessions;
-pub(super) mod throttle;

@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use enfilade_core::env::Env;
 use enfilade_gateway::identity::Credential;
+use enfilade_gateway::throttle::{Source, Throttle};
+use enfilade_iam::SessionSource;
 use parking_lot::Mutex;
 use sha2::{Digest as _, Sha256};
 use subtle::ConstantTimeEq as _;
-
-use super::throttle::{Source, Throttle};
 
 /// A session ends this long after its login.
 pub(crate) const LIFETIME: Duration = Duration::from_hours(12);
@@ -30,6 +30,8 @@ pub(crate) struct Session {
     pub(crate) principal: String,
     /// The user at the time of the login. Only for the audit log, never for authorization.
     pub(crate) caller: enfilade_iam::Caller,
+    /// The state of a user's key at the login. Disabling the key or its user changes it.
+    pub(crate) key_state: Option<SessionSource>,
     secret_digest: [u8; 32],
     expires: Duration,
 }
@@ -47,6 +49,7 @@ pub(crate) struct Sessions {
     /// By the digest of the id, so that the time of a lookup reveals nothing about an id.
     open: Mutex<HashMap<[u8; 32], Arc<Session>>>,
     throttle: Throttle,
+    exchanges: Throttle,
 }
 
 impl Sessions {
@@ -54,7 +57,8 @@ impl Sessions {
         Self {
             env,
             open: Mutex::default(),
-            throttle: Throttle::default(),
+            throttle: Throttle::of_logins(),
+            exchanges: Throttle::of_requests(),
         }
     }
 
@@ -77,12 +81,22 @@ impl Sessions {
         Ok(verified)
     }
 
+    /// Counts a login through a provider, whose outcome is not known yet.
+    ///
+    /// # Errors
+    /// As for [`Self::verify_login`].
+    pub(crate) fn admit_exchange(&self, peer: Option<IpAddr>) -> Result<(), Duration> {
+        let (source, now) = (Source::new(peer, Some("")), self.env.clock.now());
+        self.exchanges.admit(source, true, now).map(drop)
+    }
+
     /// Opens a session for verified credentials, and returns it with its id.
     pub(crate) fn open(
         &self,
         access_key: String,
         session_token: Option<String>,
         credential: &Credential,
+        key_state: Option<SessionSource>,
     ) -> (String, Arc<Session>) {
         let now = self.env.clock.now();
         let mut open = self.open.lock();
@@ -96,6 +110,7 @@ impl Sessions {
             csrf_token: self.random_token(),
             principal: principal(credential.caller.arn()).to_owned(),
             caller: credential.caller.clone(),
+            key_state,
             secret_digest: digest(&credential.secret_key),
             expires: now + LIFETIME,
         });
@@ -167,7 +182,7 @@ mod tests {
             caller: Caller::root(),
             secret_key: "secret".into(),
         };
-        sessions.open("key".to_owned(), None, &credential).0
+        sessions.open("key".to_owned(), None, &credential, None).0
     }
 
     #[tokio::test(start_paused = true)]

@@ -45,6 +45,9 @@ pub(crate) const PATH: &str = "/join";
 /// Lists addresses of the host, to which the cluster is to connect before it responds.
 pub(crate) const PROBE_HEADER: &str = "x-enfilade-probe";
 
+/// The header that identifies the host.
+pub(crate) const HOLDER_HEADER: &str = "x-enfilade-holder";
+
 /// The time allowed for the whole exchange.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -152,6 +155,7 @@ async fn request(
     let request = Request::post(PATH)
         .header(HOST, SERVER_NAME)
         .header(PROBE_HEADER, probe.join(" "))
+        .header(HOLDER_HEADER, &token.holder)
         .header(AUTHORIZATION, authorization)
         .body(Empty::<Bytes>::new())?;
     let (head, body) = sender.send_request(request).await?.into_parts();

@@ -1,8 +1,9 @@
 //! Join tokens. A token tells a new host where the cluster is and how to recognise it, and entitles
 //! the host to the cluster's secrets until it expires.
 //!
-//! The cluster stores nothing: a token carries a MAC that is keyed by the cluster token, so any
-//! process can verify it, and rotating the cluster token revokes all join tokens.
+//! A token carries a MAC that is keyed by the cluster token, so any process can verify it, and
+//! rotating the cluster token revokes all join tokens. From level 3, the MAC marks a token as
+//! registered: it then also needs its entry in the [`super::register`].
 
 use std::str::FromStr;
 use std::time::{Duration, UNIX_EPOCH};
@@ -41,6 +42,8 @@ pub struct JoinToken {
     /// The end of its validity, in Unix milliseconds.
     pub(crate) expires_ms: u64,
     mac: [u8; MAC_BYTES],
+    /// Tells the hosts at one address apart, when uses are counted. It is not part of the text.
+    pub(crate) holder: String,
 }
 
 impl JoinToken {
@@ -54,9 +57,31 @@ impl JoinToken {
             fingerprint: Authority::of(cluster)?.fingerprint(),
             expires_ms,
             mac: [0; MAC_BYTES],
+            holder: String::new(),
         };
-        token.mac = token.expected_mac(cluster);
+        token.mac = token.expected_mac(cluster, false);
         Ok(token)
+    }
+
+    /// Makes it valid only with its entry in the register.
+    pub(crate) fn into_registered(mut self, cluster: &Token) -> Self {
+        self.mac = self.expected_mac(cluster, true);
+        self
+    }
+
+    pub(crate) fn is_registered(&self, cluster: &Token) -> bool {
+        self.mac[..].ct_eq(&self.expected_mac(cluster, true)).into()
+    }
+
+    /// Its name in the register, which reveals nothing of it.
+    pub(crate) fn id(&self) -> String {
+        hex::encode(&Sha256::digest(self.mac)[..6])
+    }
+
+    /// Names the host that presents it, so that a repeated command counts as one use.
+    pub fn held_by(mut self, host: &str) -> Self {
+        self.holder = hex::encode(Sha256::digest(host));
+        self
     }
 
     /// Checks that the cluster issued this token, and that it has not expired.
@@ -65,7 +90,8 @@ impl JoinToken {
     /// When the token must be refused.
     pub fn verify(&self, cluster: &Token, now_ms: u64) -> Result<()> {
         ensure!(
-            bool::from(self.mac[..].ct_eq(&self.expected_mac(cluster))),
+            bool::from(self.mac[..].ct_eq(&self.expected_mac(cluster, false)))
+                || self.is_registered(cluster),
             "the join token was not issued by this cluster; print a new one with `enfilade cluster \
              token join`"
         );
@@ -97,8 +123,9 @@ impl JoinToken {
         [&expires[..], &self.fingerprint, self.address.as_bytes()].concat()
     }
 
-    fn expected_mac(&self, cluster: &Token) -> [u8; MAC_BYTES] {
-        let message = [PREFIX.as_bytes(), &self.claims()].concat();
+    fn expected_mac(&self, cluster: &Token, is_registered: bool) -> [u8; MAC_BYTES] {
+        let mark: &[u8] = if is_registered { b"registered " } else { b"" };
+        let message = [mark, PREFIX.as_bytes(), &self.claims()].concat();
         let full = hmac_sha256(cluster.text().as_bytes(), &message);
         std::array::from_fn(|index| full[index])
     }
@@ -116,6 +143,7 @@ impl JoinToken {
             fingerprint: *fingerprint,
             expires_ms: u64::from_be_bytes(*expires),
             mac: *mac,
+            holder: String::new(),
         })
     }
 }

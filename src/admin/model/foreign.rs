@@ -57,6 +57,8 @@ pub(crate) struct Job {
     /// The charges that a dry run expects, once it has ended.
     #[schema(value_type = Option<Bill>)]
     bill: Option<jobs::Bill>,
+    /// The parts of its search expression that are unlikely to mean what was typed.
+    warnings: Vec<String>,
 }
 
 /// The requests and bytes that a job would cause at the providers of tiers.
@@ -298,6 +300,8 @@ pub(crate) struct SearchPage {
     /// The `after` of the next page; `null` on the last page.
     #[schema(required)]
     next: Option<String>,
+    /// The parts of the expression that are unlikely to mean what was typed.
+    warnings: Vec<String>,
 }
 
 /// An object that a search found. Fields that it lacks, or that the caller may not see, are

@@ -11,7 +11,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use crate::AdminArgs;
-use crate::commands::{client, say_if_open};
+use crate::commands::{client, say_if_open, warn};
 use crate::render::{printable, printable_json};
 
 /// Flags of `search`.
@@ -37,6 +37,8 @@ pub struct SearchArgs {
 struct Page {
     objects: Vec<Value>,
     next: Option<String>,
+    #[serde(default)]
+    warnings: Vec<String>,
 }
 
 /// Runs `enfilade search`. Each page is printed as it arrives.
@@ -52,6 +54,9 @@ pub(crate) async fn run(args: &SearchArgs) -> Result<()> {
     loop {
         request.limit = Some(left.min(PAGE_MAX.into()) as u32);
         let page: Page = client.post("search", &request).await?;
+        if request.after.is_none() {
+            warn(&page.warnings);
+        }
         let mut text = String::new();
         for object in &page.objects {
             let _ = match args.admin.json {

@@ -14,7 +14,7 @@ use enfilade_placement::units::ByteSize;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
 use crate::AdminArgs;
-use crate::commands::{client, print, show};
+use crate::commands::{client, print, show, warn};
 use crate::hardware::rebalance::time;
 use crate::remote::replication;
 use crate::render::{printable, table};
@@ -162,6 +162,7 @@ fn path(id: &str) -> String {
 /// # Errors
 /// As for [`wait`] and [`conclude`].
 pub(crate) async fn follow(args: &AdminArgs, job: Job, waits: bool) -> Result<()> {
+    warn(&job.warnings);
     if waits || job.dry_run {
         return conclude(args, &wait(args, job).await?);
     }
@@ -364,6 +365,11 @@ fn details(job: &Job) -> String {
         .flat_map(bill)
         .map(|(name, text)| (name, Some(text)));
     let lines = lines.into_iter().chain(bill).chain(notes);
+    let lines = lines.chain(
+        job.warnings
+            .iter()
+            .map(|it| ("warning", Some(printable(it)))),
+    );
     let lines = lines.filter_map(|(name, value)| Some(format!("{name:<10} {}\n", value?)));
     let mut text: String = lines.collect();
     if !job.tasks.is_empty() {

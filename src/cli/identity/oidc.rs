@@ -40,6 +40,19 @@ pub struct AddArgs {
     /// Address of the key set, if it is not on the issuer's host.
     #[arg(long, value_name = "URL")]
     jwks_url: Option<String>,
+    /// Offers sign-in to the console, with the first of these roles that trusts the user.
+    #[arg(long = "console-role", value_name = "ROLE")]
+    console_roles: Vec<String>,
+    /// Scope that the console asks for besides openid, profile and email; repeatable.
+    #[arg(
+        long = "console-scope",
+        value_name = "SCOPE",
+        requires = "console_roles"
+    )]
+    console_scopes: Vec<String>,
+    /// File with the client secret of the first audience, if the provider requires one.
+    #[arg(long, value_name = "FILE", requires = "console_roles")]
+    console_secret_file: Option<PathBuf>,
     /// Replaces an existing provider.
     #[arg(long)]
     replace: bool,
@@ -56,9 +69,14 @@ pub(crate) async fn run(command: OidcCommand) -> Result<()> {
             audiences,
             jwks,
             jwks_url,
+            console_roles,
+            console_scopes,
+            console_secret_file,
             replace,
             admin,
         }) => {
+            let secret = console_secret_file.as_deref().map(read_text).transpose()?;
+            let secret = secret.map(|it| it.trim_start_matches('\u{feff}').trim().to_owned());
             let jwks = jwks.as_deref().map(read_text).transpose()?;
             let body = AddOidcProvider {
                 name,
@@ -66,6 +84,9 @@ pub(crate) async fn run(command: OidcCommand) -> Result<()> {
                 audiences,
                 jwks,
                 jwks_url,
+                console_roles,
+                console_scopes,
+                console_secret: secret,
                 replace,
             };
             let render =

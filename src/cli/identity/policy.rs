@@ -11,6 +11,7 @@ use enfilade_host::limits::named_value;
 use super::{NameArgs, apply, document, item, joined, post, read_text, table};
 use crate::AdminArgs;
 use crate::commands::show;
+use crate::commands::warn;
 
 /// Subcommands of `policy`.
 #[derive(Debug, Subcommand)]
@@ -94,7 +95,10 @@ pub(crate) async fn run(command: PolicyCommand) -> Result<()> {
                 document: read_text(&file)?,
                 replace,
             };
-            let render = |policy: &Policy| format!("policy {} stored\n", policy.name);
+            let render = |policy: &Policy| {
+                warn(policy.warning.as_slice());
+                format!("policy {} stored\n", policy.name)
+            };
             post(&admin, "policies", &body, render).await
         }
         PolicyCommand::List(args) => {

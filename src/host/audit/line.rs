@@ -10,6 +10,7 @@ use enfilade_gateway::access::{AccessRecord, Deletion};
 use enfilade_iam::Caller;
 use serde::Serialize;
 use serde_json::ser::{Formatter, Serializer};
+use serde_json::{Map, Value};
 
 /// The start of every line.
 pub(super) const PREFIX: &[u8] = br#"{"time":""#;
@@ -63,6 +64,9 @@ impl Entry {
             &record.web_identity,
         ];
         let own = own + record.caller.as_ref().map_or(0, |_| CALLER_BYTES);
+        let parameters = record.parameters.iter();
+        let parameters = parameters.map(|(name, it)| 64 + name.len() + it.to_string().len());
+        let own = own + parameters.sum::<usize>();
         let deletions = record.deletions.iter();
         let deletions =
             deletions.map(|one| size_of::<Deletion>() + one.key.len() + len(&one.version_id));
@@ -100,6 +104,8 @@ struct Request<'a, T> {
     claimed_key: Option<Cow<'a, str>>,
     #[serde(flatten)]
     fields: T,
+    #[serde(skip_serializing_if = "Map::is_empty")]
+    parameters: &'a Map<String, Value>,
     status: Option<u16>,
     #[serde(skip_serializing_if = "Option::is_none")]
     error: Option<&'a str>,
@@ -162,6 +168,7 @@ impl<'a, T> Request<'a, T> {
             access_key: key.filter(|_| is_verified),
             claimed_key: key.filter(|_| !is_verified).map(abridged),
             fields,
+            parameters: &record.parameters,
             status: record.status,
             error: record.error.as_deref(),
             duration_ms: milliseconds(record.duration),

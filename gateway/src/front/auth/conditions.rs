@@ -15,6 +15,8 @@ use crate::store::text::iso8601;
 
 const EXISTING_TAG: &str = "s3:existingobjecttag/";
 const REQUEST_TAG: &str = "s3:requestobjecttag/";
+/// The operations that need `s3:PutObject`, but create no object.
+const PREPARATIONS: [&str; 3] = ["CreateMultipartUpload", "UploadPart", "UploadPartCopy"];
 const DAY_SECONDS: i64 = 24 * 60 * 60;
 
 /// The condition keys of one decision.
@@ -59,6 +61,7 @@ impl Conditions<'_> {
         match name {
             "sourceip" => Some(self.context.peer?.to_canonical().to_string()),
             "securetransport" => Some(self.context.secure.to_string()),
+            "requestedregion" => Some(self.backend.settings.region.clone()),
             "referer" => self.header("referer"),
             "useragent" => self.header("user-agent"),
             "epochtime" => Some(self.now().to_string()),
@@ -84,7 +87,18 @@ impl Conditions<'_> {
             "locationconstraint" => Some(self.backend.settings.region.clone()),
             "authtype" => Some(signed?.auth_type.to_owned()),
             "signatureversion" => Some(signed?.version.to_owned()),
-            "signatureage" => Some(((self.now() - signed?.time?).max(0) * 1000).to_string()),
+            // A signature without a time must not escape a limit on its age.
+            "signatureage" => {
+                let age = self.now() - signed?.time.unwrap_or(0);
+                Some((age.max(0) * 1000).to_string())
+            }
+            "tlsversion" if self.context.is_tls_1_3 => Some("1.3".to_owned()),
+            "tlsversion" => self.context.secure.then(|| "1.2".to_owned()),
+            "objectcreationoperation" => {
+                let operation = self.context.operation;
+                let prepares = PREPARATIONS.contains(&operation.name);
+                (operation.action == super::Action::PUT_OBJECT).then(|| (!prepares).to_string())
+            }
             // The holder of a presigned URL can add this header without signing it.
             "x-amz-content-sha256" => {
                 let in_header = signed.filter(|signed| signed.auth_type == "REST-HEADER");

@@ -22,6 +22,7 @@ use s3s::{S3Error, S3ErrorCode, S3Result};
 use crate::front::request::Head;
 use crate::front::s3::Backend;
 use crate::front::s3::errors::{self, denied};
+use crate::front::throttle::Proof;
 use crate::store::identity::Credential;
 
 pub(crate) use action::Action;
@@ -57,7 +58,7 @@ pub(crate) fn verify(
 ) -> S3Result<(Option<Signed>, Payload)> {
     let token = token(head);
     let keys = |access_key: &str| {
-        head.trail.claim(access_key);
+        head.claim(access_key);
         resolve(access_key, token)
     };
     let (signed, payload) = if v4::is_presigned(head) {
@@ -96,13 +97,37 @@ pub(crate) async fn authenticate(
         let now = now(backend);
         verify(head, now, &|key, token| resolve(backend, key, token, now))
     };
-    match attempt() {
-        Err(error) if *error.code() == S3ErrorCode::ServiceUnavailable => {}
-        outcome => return outcome,
+    let mut outcome = attempt();
+    if matches!(&outcome, Err(error) if *error.code() == S3ErrorCode::ServiceUnavailable) {
+        let fresh = backend.view.wait_fresh().await;
+        fresh.map_err(errors::stale_view)?;
+        outcome = attempt();
     }
-    let fresh = backend.view.wait_fresh().await;
-    fresh.map_err(errors::stale_view)?;
-    attempt()
+    let code = outcome.as_ref().err().map(|error| error.code().as_str());
+    pace(backend, head, code).await?;
+    outcome
+}
+
+/// Waits until the outcome of a request's authentication, whose error has `code`, may be revealed.
+///
+/// # Errors
+/// `SlowDown` when too many attempts with that key from that address have failed.
+pub(crate) async fn pace(backend: &Backend, head: &Head, code: Option<&str>) -> S3Result<()> {
+    let (key, failed) = match (head.looked_up.get(), code) {
+        (_, Some("InvalidAccessKeyId" | "InvalidToken" | "InvalidClientTokenId")) => (None, true),
+        (None, _) => return Ok(()),
+        (Some(key), _) => (Some(key.as_str()), code == Some("SignatureDoesNotMatch")),
+    };
+    // Another error may precede the verification, so it proves nothing about the connection.
+    let (unproven, (peer, proof)) = (
+        code.filter(|_| !failed).map(|_| Proof::default()),
+        &head.origin,
+    );
+    let (clock, proof) = (&*backend.env.clock, unproven.as_ref().unwrap_or(proof));
+    let paced = backend.throttle.pace(clock, proof, (*peer, key), failed);
+    let text = "Too many requests from this address have failed authentication. Correct their \
+                credentials, and retry";
+    paced.await.map_err(|_| errors::slow_down(text))
 }
 
 /// Verifies the version 4 signature of an STS request with this body; `None` if it has none.
@@ -117,7 +142,7 @@ pub(crate) fn authenticate_sts(
 ) -> S3Result<Option<Caller>> {
     let service = v4::Service::Sts { body };
     let keys = |access_key: &str| {
-        head.trail.claim(access_key);
+        head.claim(access_key);
         resolve(access_key, token(head))
     };
     let (signed, _) = match head.header(AUTHORIZATION.as_str()) {

@@ -76,6 +76,9 @@ pub(super) fn verify_query(keys: Keys<'_>, head: &Head, now: i64) -> S3Result<(S
     if now > expires {
         return Err(denied("Request has expired"));
     }
+    if expires - now > v4::EXPIRES_MAX + v4::SKEW_MAX {
+        return Err(denied("A presigned URL must expire within seven days"));
+    }
     let credential = keys(parameter("AWSAccessKeyId"))?;
     // Some clients leave the `+` of base64 unescaped.
     let signature = parameter("Signature").replace(' ', "+");
@@ -85,7 +88,8 @@ pub(super) fn verify_query(keys: Keys<'_>, head: &Head, now: i64) -> S3Result<(S
         caller: credential.caller,
         version: VERSION,
         auth_type: "REST-QUERY-STRING",
-        time: None,
+        // The URL does not say when it was signed, so it counts as old as it can be.
+        time: Some(expires - v4::EXPIRES_MAX),
     };
     Ok((signed, payload))
 }

@@ -20,10 +20,10 @@ const TIME_FORMAT: &[BorrowedFormatItem<'_>] =
     format_description!("[year][month][day]T[hour][minute][second]Z");
 
 /// The largest difference between the clocks of client and gateway, in seconds, as in S3.
-const SKEW_MAX: i64 = 15 * 60;
+pub(super) const SKEW_MAX: i64 = 15 * 60;
 
 /// The longest lifetime of a presigned URL, in seconds, as in S3.
-const EXPIRES_MAX: i64 = 7 * 24 * 60 * 60;
+pub(super) const EXPIRES_MAX: i64 = 7 * 24 * 60 * 60;
 
 /// The query parameter that holds the signature of a presigned URL.
 const SIGNATURE: &str = "X-Amz-Signature";

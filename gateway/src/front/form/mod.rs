@@ -23,6 +23,7 @@ use tracing::Instrument;
 use self::parser::{FIELDS_LEN_MAX, Fields, File, Form};
 use self::policy::PostPolicy;
 use crate::front::access::{KEY_LEN_MAX, bounded};
+use crate::front::auth;
 use crate::front::request::{Head, RequestContext};
 use crate::front::s3::backend::checked_key;
 use crate::front::s3::{Backend, errors, object, tagging};
@@ -77,9 +78,12 @@ pub(crate) async fn serve(
     let documents = backend.view.documents();
     let now = i64::try_from(clock.wall_ms() / 1000).unwrap_or_default();
     let signer = signature::verify(&fields, |key, token| {
-        trail.claim(key);
+        head.claim(key);
         Ok(backend.identities.resolve(&documents, key, token, now)?)
-    })?;
+    });
+    let code = signer.as_ref().err().map(|error| error.code().as_str());
+    auth::pace(backend, &head, code).await?;
+    let signer = signer?;
     trail.verified(signer.as_ref().map(|signer| &signer.caller));
     let mut lengths = 0..=u64::MAX;
     if let Some(policy) = fields.get("policy") {
@@ -92,7 +96,8 @@ pub(crate) async fn serve(
         call.authenticated();
     }
     let (headers, metadata) = as_put(&fields)?;
-    let (context, bucket) = RequestContext::for_form(
+    trail.note(|record| record.note_options(&headers));
+    let (mut context, bucket) = RequestContext::for_form(
         backend,
         client,
         caller,
@@ -104,6 +109,7 @@ pub(crate) async fn serve(
     )
     .await?;
 
+    context.trail = trail.clone();
     let file = Some(within(form.file, lengths));
     let stored = object::store(backend, &context, &bucket, key, Some(metadata), file, None);
     let stored = stored.instrument(context.span.clone()).await?;

@@ -130,6 +130,9 @@ pub fn signature(input: &[u8]) -> bool {
     let Some((mut head, body)) = parse_request(input) else {
         return false;
     };
+    let proxies = Vec::from_iter("10.0.0.0/8".parse());
+    let proxy = (Some([10, 0, 0, 1].into()), false);
+    std::hint::black_box(super::proxy::forwarded(&proxies, proxy, &head.headers));
     std::hint::black_box(auth::authenticate_sts(&head, body, NOW, &resolve).is_ok());
     let Ok((signed, payload)) = auth::verify(&head, NOW, &resolve) else {
         return false;

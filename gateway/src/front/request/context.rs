@@ -23,7 +23,8 @@ pub(crate) struct RequestContext {
     pub(crate) signed: Option<Signed>,
     /// Whether the connection uses TLS.
     pub(crate) secure: bool,
-    /// The address of the socket's peer.
+    pub(crate) is_tls_1_3: bool,
+    /// The address of the client.
     pub(crate) peer: Option<IpAddr>,
     /// The table row that the request was routed to and authorized for.
     pub(crate) operation: &'static Operation,
@@ -50,6 +51,7 @@ impl RequestContext {
         Self {
             signed,
             secure: client.secure,
+            is_tls_1_3: client.is_tls_1_3,
             peer: client.peer,
             operation,
             span: Span::none(),

@@ -9,7 +9,7 @@ use crate::front::request::{Flag, Head, Operation};
 use crate::front::s3::{checksum, errors};
 use crate::store::text::attributes::ALGORITHMS;
 
-/// The most bytes of header names and values, as in S3. `Authorization` is not counted.
+/// The most bytes of header names and values, as in S3. Credentials are not counted.
 const HEADERS_LEN_MAX: usize = 8 << 10;
 
 /// Implemented `x-amz-*` headers that s3s parses, besides metadata and checksum values.
@@ -226,7 +226,8 @@ pub(super) fn overrides(head: &Head, operation: &Operation) -> S3Result<HeaderMa
 /// # Errors
 /// When the headers are too large, or one asks for something that the operation would not do.
 pub(crate) fn filter(headers: &HeaderMap, operation: &Operation) -> S3Result<HeaderMap> {
-    let counted = headers.iter().filter(|(name, _)| *name != "authorization");
+    let is_credential = |name| ["authorization", "x-amz-security-token"].contains(&name);
+    let counted = headers.iter().filter(|it| !is_credential(it.0.as_str()));
     let len: usize = counted
         .map(|(name, value)| name.as_str().len() + value.len())
         .sum();

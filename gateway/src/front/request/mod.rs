@@ -14,6 +14,9 @@ mod operation;
 pub(crate) mod uri;
 pub(crate) mod xml;
 
+use std::net::IpAddr;
+use std::sync::OnceLock;
+
 use bytes::Bytes;
 use http::header::{CONTENT_TYPE, HOST};
 use http::request::Parts;
@@ -24,6 +27,8 @@ use s3s::{S3ErrorCode, S3Result};
 use crate::front::access::Trail;
 use crate::front::auth::{Payload, Trailers};
 use crate::front::s3::errors;
+use crate::front::service::Client;
+use crate::front::throttle::Proof;
 use crate::store::qos::Pass;
 
 pub(crate) use context::RequestContext;
@@ -55,6 +60,10 @@ pub(crate) struct Head {
     pub(crate) headers: HeaderMap,
     /// The access record of the request.
     pub(crate) trail: Trail,
+    /// The access key that was looked up to verify it.
+    pub(crate) looked_up: OnceLock<String>,
+    /// The client's address, and what its connection has proven.
+    pub(crate) origin: (Option<IpAddr>, Proof),
 }
 
 /// The parts of a request that bypass s3s.
@@ -86,8 +95,10 @@ impl Head {
             method,
             uri,
             mut headers,
+            mut extensions,
             ..
         } = parts;
+        let client: Client = extensions.remove().unwrap_or_default();
         // HTTP/2 carries the host in the URI.
         if !headers.contains_key(HOST)
             && let Some(Ok(host)) = uri.authority().map(|host| host.as_str().parse())
@@ -121,7 +132,15 @@ impl Head {
             query: uri::decode_query(uri.query().unwrap_or_default()),
             headers,
             trail: Trail::default(),
+            looked_up: OnceLock::new(),
+            origin: (client.peer, extensions.remove().unwrap_or_default()),
         })
+    }
+
+    /// Notes the access key against which the request is verified.
+    pub(crate) fn claim(&self, access_key: &str) {
+        self.trail.claim(access_key);
+        self.looked_up.get_or_init(|| access_key.to_owned());
     }
 
     /// The bucket that the request names.

@@ -69,13 +69,13 @@ pub(crate) async fn receive(
     claims.verify_bytes(&document, extras.trailers.as_ref())?;
     match operation.body {
         BodyKind::Json => Ok(document),
-        _ => normalize(&document, operation.has(Flag::OfAccount)),
+        _ => normalize(&document),
     }
 }
 
 /// Replaces CDATA sections, which s3s drops, and character references, some of which s3s rejects,
 /// with plain text.
-fn normalize(document: &[u8], refuses_tags: bool) -> S3Result<Vec<u8>> {
+fn normalize(document: &[u8]) -> S3Result<Vec<u8>> {
     let mut reader = Reader::from_reader(document);
     let mut writer = Writer::new(Vec::with_capacity(document.len()));
     let text = |text: &str| Event::Text(BytesText::from_escaped(partial_escape(text).into_owned()));
@@ -91,13 +91,7 @@ fn normalize(document: &[u8], refuses_tags: bool) -> S3Result<Vec<u8>> {
             },
             event => event,
         };
-        if let Event::Start(element) | Event::Empty(element) = &event {
-            elements += 1;
-            // s3s skips the tags of CreateBucket as unknown elements.
-            if refuses_tags && element.local_name().as_ref() == b"Tag" {
-                return Err(errors::not_implemented("a Tag element"));
-            }
-        }
+        elements += usize::from(matches!(event, Event::Start(_) | Event::Empty(_)));
         writer.write_event(event).map_err(malformed)?;
         if elements > ELEMENTS_MAX || writer.get_ref().len() as u64 > LEN_MAX {
             return Err(too_large());
@@ -128,7 +122,7 @@ mod tests {
     #[test]
     fn cdata_and_character_references_become_text() {
         let document = "<K>a<![CDATA[&<b]]>&#x1F600;&#38;&lt;&#13;</K>";
-        let normalized = String::from_utf8(normalize(document.as_bytes(), false).unwrap()).unwrap();
+        let normalized = String::from_utf8(normalize(document.as_bytes()).unwrap()).unwrap();
         assert!(
             normalized.starts_with("<K>a&amp;&lt;b\u{1F600}&amp;&lt;"),
             "{normalized}"
@@ -143,10 +137,10 @@ mod tests {
             "<!DOCTYPE K><K/>",
             "<K></L>",
         ] {
-            let error = normalize(document.as_bytes(), false).unwrap_err();
+            let error = normalize(document.as_bytes()).unwrap_err();
             assert_eq!(error.code(), &S3ErrorCode::MalformedXML, "{document}");
         }
-        let error = normalize("<Part/>".repeat(ELEMENTS_MAX + 1).as_bytes(), false).unwrap_err();
+        let error = normalize("<Part/>".repeat(ELEMENTS_MAX + 1).as_bytes()).unwrap_err();
         assert_eq!(error.code(), &S3ErrorCode::MaxMessageLengthExceeded);
     }
 

@@ -17,6 +17,7 @@ use s3s::{S3ErrorCode, S3Result};
 use crate::front::request::{Operation, RequestContext};
 use crate::front::s3::{S3Settings, errors, replica};
 use crate::front::select::Selects;
+use crate::front::throttle::Throttle;
 use crate::store::replication::is_passive;
 use crate::store::text::{NULL, version_text};
 use crate::store::{AMENDMENTS_MAX, Actor, Change, Origin, Store, Write};
@@ -25,6 +26,8 @@ use crate::tasks::tiering::rules::AccessRecorder;
 /// The store, with the state that only S3 handlers use. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Backend {
+    /// Failed authentications.
+    pub(crate) throttle: Arc<Throttle>,
     pub(crate) store: Store,
     pub(crate) settings: Arc<S3Settings>,
     /// The access time updates in flight.
@@ -61,6 +64,7 @@ impl RequestContext {
         Actor {
             principal,
             address: self.peer,
+            request_id: self.trail.note(|record| record.request_id),
         }
     }
 }
@@ -89,6 +93,11 @@ impl Backend {
              `enfilade upgrade finish`"
         );
         Err(errors::error(S3ErrorCode::NotImplemented, text))
+    }
+
+    /// Whether the cluster's level allows the words of new policies, and packed session tokens.
+    pub(crate) fn is_level_3(&self) -> bool {
+        Level::new(self.view.root().level) >= Level::THIRD
     }
 
     /// Rejects writes while the cluster recovers from a restore (PROTOCOLS 9). No volume would

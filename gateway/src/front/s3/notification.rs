@@ -31,8 +31,9 @@ pub(crate) async fn put(
     context: &RequestContext,
     _input: PutBucketNotificationConfigurationInput,
 ) -> S3Result<S3Response<PutBucketNotificationConfigurationOutput>> {
-    let (bucket, body, kind) = (context.bucket()?, &context.extras.body, Subscriptions::KIND);
-    let subscriptions = Subscriptions::of_xml(body)?;
+    let (bucket, kind) = (context.bucket()?, Subscriptions::KIND);
+    let body = Subscriptions::without_reads(&context.extras.body);
+    let subscriptions = Subscriptions::of_xml(&body)?;
     let webhooks = subscriptions.webhooks();
     if !webhooks.is_empty() {
         backend.require_level_2("Event notification")?;
@@ -45,7 +46,7 @@ pub(crate) async fn put(
             }
         }
         (backend.require_remotes(RemoteKind::Webhook, &webhooks)).await?;
-        backend.put_config(bucket, kind, body.clone()).await?;
+        backend.put_config(bucket, kind, body.into()).await?;
     } else if backend.is_level_2() {
         backend.delete_config(bucket, kind).await?;
     }

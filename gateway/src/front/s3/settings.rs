@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use crate::front::proxy::TrustedProxy;
 use crate::front::s3::body::BodyTimes;
 
 /// Settings of the S3 API.
@@ -15,6 +16,8 @@ pub struct S3Settings {
     pub region: String,
     /// Domains under which buckets are hosts (`bucket.domain`); path-style always works.
     pub domains: Vec<String>,
+    /// The proxies whose forwarding headers name the client.
+    pub trusted_proxies: Vec<TrustedProxy>,
     /// Timeouts for request and response bodies.
     pub body: BodyTimes,
     /// The timeout for receiving request headers.
@@ -35,6 +38,7 @@ impl S3Settings {
             secret_key: secret_key.into(),
             region: "us-east-1".to_owned(),
             domains: Vec::new(),
+            trusted_proxies: Vec::new(),
             body: BodyTimes {
                 idle: Duration::from_secs(60),
                 whole: Duration::from_secs(12 * 3600),

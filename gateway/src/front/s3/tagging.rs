@@ -24,7 +24,8 @@ use crate::store::text::xml::Element;
 
 /// S3's limit.
 const BUCKET_TAGS_MAX: usize = 50;
-struct BucketTags(Tags);
+
+pub(super) struct BucketTags(pub(super) Tags);
 
 impl BucketConfig for BucketTags {
     const KIND: &'static str = "tagging";
@@ -37,7 +38,21 @@ impl BucketConfig for BucketTags {
 
 fn parse_document(xml: &[u8], max: usize) -> S3Result<Tags> {
     let root = Element::parse(xml, "Tagging")?;
-    let set = root.only(&["TagSet"])?.required("TagSet")?;
+    parse_set(root.only(&["TagSet"])?.required("TagSet")?, max)
+}
+
+/// The tags in the body of `CreateBucket`, which s3s skips.
+pub(super) fn of_new_bucket(body: &[u8]) -> S3Result<Tags> {
+    if !body.windows(3).any(|word| word == b"Tag") {
+        return Ok(Tags::new());
+    }
+    let root = Element::parse(body, "CreateBucketConfiguration")?;
+    let root = root.only(&["LocationConstraint", "Tags"])?;
+    let tags = root.optional("Tags", |set| parse_set(set, BUCKET_TAGS_MAX))?;
+    Ok(tags.unwrap_or_default())
+}
+
+fn parse_set(set: &Element, max: usize) -> S3Result<Tags> {
     let mut tags = Tags::new();
     for tag in set.only(&["Tag"])?.all("Tag") {
         add_element(&mut tags, tag, max)?;

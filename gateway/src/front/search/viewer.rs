@@ -61,8 +61,7 @@ impl Viewer {
             let value = requester.headers.get(&name).cloned();
             extras.headers.extend(value.map(|value| (name, value)));
         }
-        let (peer, secure) = (requester.peer, requester.secure);
-        let client = Client { peer, secure };
+        let client = Client::new(requester.peer, requester.secure);
         let mut context = RequestContext::new(&SEARCH, client, Some(signed), extras);
         let bucket = context.other_bucket(backend, &request.bucket, None).await?;
         let mut list = |prefix: &str| {

@@ -23,9 +23,11 @@ use crate::front::form;
 use crate::front::request::budget::{Budget, Reservation};
 use crate::front::request::{BodyKind, Flag, Head, Hosts, Operation, RequestContext, xml};
 use crate::front::s3::body::announced_len;
+use crate::front::s3::object::resolve_plus;
 use crate::front::s3::{Backend, Document, POST_OBJECT, cors, document, errors};
 use crate::front::service::answer::{Exchange, Observers, ResponseBody};
 use crate::front::service::arriving::{BodyProgress, IdleTimer, RequestBody};
+use crate::front::service::error_fields::Subject;
 use crate::front::service::metrics::Metrics;
 use crate::front::service::{Client, alive, notes};
 use crate::front::sts::{self, Sts};
@@ -153,6 +155,7 @@ impl Layer {
         let (s3, env) = (&self.0.s3, &self.0.backend.env);
         let (mut exchange, id) = self.begin(&request);
         let expects = request.headers().contains_key(EXPECT) && request.version() < Version::HTTP_2;
+        let subject = Subject::of(&request);
         let (route, cors) = match self.parse(request, &exchange) {
             Ok(request) => {
                 let cors = self.cors_headers(&request.head);
@@ -190,6 +193,9 @@ impl Layer {
             exchange.arrival.drain(&*env.clock).await;
         }
         response.headers_mut().extend(cors);
+        if is_error(&response) {
+            subject.describe(&mut response, &self.0.hosts, env.clock.wall_ms());
+        }
         complete(&mut response, &id);
         let trail = &exchange.trail;
         trail.note(|record| notes::result(record, &response));
@@ -202,7 +208,7 @@ impl Layer {
         let idle = IdleTimer::new(env.clone(), settings.body.idle);
         let mut request = ParsedRequest {
             body: RequestBody::new(body, exchange.arrival.clone(), idle),
-            client: parts.extensions.remove().unwrap_or_default(),
+            client: parts.extensions.get().copied().unwrap_or_default(),
             call: parts.extensions.remove(),
             head: Head::parse(parts, &self.0.hosts)?,
         };
@@ -320,6 +326,16 @@ impl Layer {
             key = ?head.key(),
             caller = context.caller().map(Caller::arn),
         );
+        if operation.is_copy()
+            && let Some(source) = Box::pin(resolve_plus(
+                backend,
+                &mut context,
+                (head.bucket(), head.key()),
+            ))
+            .await?
+        {
+            normalized.headers_mut().insert("x-amz-copy-source", source);
+        }
         context.admit(backend, head.bucket(), head.key()).await?;
         context.trail.note(|record| record.is_admitted = true);
         let len = (operation.body == BodyKind::Stream).then(|| announced_len(&head.headers).ok());
@@ -335,6 +351,9 @@ impl Layer {
         }
         let body = request.body.verified_by(payload);
         let (body, reservation) = self.body_for_s3s(body, &mut context).await?;
+        context
+            .trail
+            .note(|record| notes::document(record, &context));
         let pass = context.extras.pass.clone();
         normalized.extensions_mut().insert(context);
         Ok(PreparedRequest {
@@ -430,8 +449,10 @@ fn identify_error(response: &mut HttpResponse, request_id: &str) {
         && let Some(body) = response.body().bytes()
         && let Some(fields) = body.strip_suffix(b"</Error>")
         && !fields.ends_with(b"</RequestId>")
+        && !fields.ends_with(b"</HostId>")
     {
-        let end = format!("<RequestId>{request_id}</RequestId></Error>");
+        let end =
+            format!("<RequestId>{request_id}</RequestId><HostId>{request_id}</HostId></Error>");
         *response.body_mut() = [fields, end.as_bytes()].concat().into();
     }
 }
@@ -439,6 +460,7 @@ fn identify_error(response: &mut HttpResponse, request_id: &str) {
 fn identify(headers: &mut HeaderMap, request_id: &str) {
     headers.insert(SERVER, HeaderValue::from_static("Enfilade"));
     if let Ok(id) = HeaderValue::try_from(request_id) {
+        headers.insert("x-amz-id-2", id.clone());
         headers.insert("x-amz-request-id", id);
     }
 }

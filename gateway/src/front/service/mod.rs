@@ -4,6 +4,7 @@ mod alive;
 mod answer;
 mod arriving;
 mod batch;
+mod error_fields;
 mod layer;
 mod metrics;
 mod notes;
@@ -30,6 +31,7 @@ use crate::front::access::AccessObserver;
 use crate::front::s3::{Backend, S3Settings};
 use crate::front::search::{self, Requester, SearchError, SearchRequest, SearchResults};
 use crate::front::select::Selects;
+use crate::front::throttle::Throttle;
 use crate::jobs::extractor::Extractor;
 use crate::jobs::{JobMetrics, JobRunner, Pacer};
 use crate::path::DataPath;
@@ -82,13 +84,25 @@ pub enum GatewayError {
     Credentials,
 }
 
-/// The connection of a request, as a request extension. Never taken from forwarded headers.
+/// The client of a request, as a request extension: its connection, or a trusted proxy's word.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Client {
     /// The address of the other end.
     pub(crate) peer: Option<IpAddr>,
     /// Whether the connection uses TLS.
     pub(crate) secure: bool,
+    /// Whether that is known to be TLS 1.3. Otherwise it counts as 1.2.
+    pub(crate) is_tls_1_3: bool,
+}
+
+impl Client {
+    pub(crate) const fn new(peer: Option<IpAddr>, secure: bool) -> Self {
+        Self {
+            peer,
+            secure,
+            is_tls_1_3: false,
+        }
+    }
 }
 
 /// The S3 endpoint of a cluster. Stateless, so any number may serve the same cluster.
@@ -205,6 +219,7 @@ impl Gateway {
             store,
             settings: Arc::new(s3),
             accesses: Arc::default(),
+            throttle: Arc::new(Throttle::of_requests()),
             selects,
         };
         let pacer = Pacer::default();
@@ -308,7 +323,7 @@ impl Gateway {
         peer: Option<IpAddr>,
         secure: bool,
     ) -> BoxFuture<'static, ()> {
-        server::serve_local(self.layer.clone(), stream, Client { peer, secure })
+        server::serve_local(self.layer.clone(), stream, Client::new(peer, secure))
     }
 
     async fn serve_with(

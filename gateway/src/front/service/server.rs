@@ -19,10 +19,12 @@ use s3s::StdError;
 use tokio::io::DuplexStream;
 use tokio::sync::Semaphore;
 
+use crate::front::proxy;
 use crate::front::s3::S3Settings;
 use crate::front::service::Client;
 use crate::front::service::batch::{Batch, BatchedBody};
 use crate::front::service::layer::Layer;
+use crate::front::throttle::Proof;
 
 /// The size of an HTTP/1.1 connection's read buffer and of its write buffer, and therefore the
 /// largest request head. A paused transfer holds about twice this much.
@@ -121,10 +123,15 @@ impl Server {
             Ok(stream) => stream,
             Err(error) => return tracing::debug!(?peer, %error, "S3 handshake failed"),
         };
-        let secure = connection.is_tls();
-        let client = Client { peer, secure };
-        let service =
-            service_fn(move |request| self.clone().respond(request, activity.clone(), client));
+        let client = Client {
+            is_tls_1_3: connection.is_tls_1_3(),
+            ..Client::new(peer, connection.is_tls())
+        };
+        let proof = Proof::default();
+        let service = service_fn(move |mut request: Request<Incoming>| {
+            request.extensions_mut().insert(proof.clone());
+            self.clone().respond(request, activity.clone(), client)
+        });
         let connection = http.serve_connection(TokioIo::new(connection), service);
         if let Err(error) = watcher.watch(connection.into_owned()).await {
             tracing::debug!(error, "S3 connection closed with an error");
@@ -155,7 +162,10 @@ impl Server {
         client: Client,
     ) -> Result<Response<impl Body<Data = bytes::Bytes, Error = StdError> + Unpin>, s3s::HttpError>
     {
-        request.extensions_mut().insert(client);
+        let proxies = &self.layer.backend().settings.trusted_proxies;
+        let behind = proxy::forwarded(proxies, (client.peer, client.secure), request.headers());
+        let behind = behind.map(|(peer, secure)| Client::new(peer, secure));
+        request.extensions_mut().insert(behind.unwrap_or(client));
         if self.tls.is_some() && !client.secure {
             let mut response = Response::new(Either::Left(Full::from(HTTPS_REQUIRED)));
             *response.status_mut() = StatusCode::BAD_REQUEST;

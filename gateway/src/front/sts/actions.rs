@@ -8,7 +8,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use enfilade_core::connections::Call;
 use enfilade_crypto::key::random;
-use enfilade_iam::session::CLAIMS;
+use enfilade_iam::session::{CLAIMS, ROLES_CLAIM};
 use enfilade_iam::{AssumedRole, Caller, Directory, Role, Session, SessionSource, WebIdentity};
 use http::StatusCode;
 use time::OffsetDateTime;
@@ -23,7 +23,6 @@ use crate::front::sts::issuers::{Issuer, KeyCache, key_set};
 use crate::front::sts::parameters::Parameters;
 use crate::front::sts::response::{StsError, element, group};
 use crate::front::sts::token::{UnverifiedToken, strings};
-use crate::store::identity::TOKEN_LEN_MAX;
 
 const HOUR: i64 = 3600;
 
@@ -138,6 +137,7 @@ impl StsRequest<'_> {
         });
         let claim = |name: &str| Some((name.to_owned(), strings(verified.claims.get(name)?)));
         let mut claims: BTreeMap<_, _> = CLAIMS.into_iter().filter_map(claim).collect();
+        claims.extend(claim(ROLES_CLAIM));
         claims.insert("aud".to_owned(), vec![verified.audience.clone()]);
         let identity = WebIdentity {
             provider: provider.name.clone(),
@@ -222,16 +222,18 @@ impl StsRequest<'_> {
             expires_s: now + duration,
             source,
             role,
-            policy: self.parameters.policy()?,
+            policy: self.parameters.policy(self.backend.is_level_3())?,
         };
-        let token = self.backend.identities.seal(&session).map_err(|error| {
+        let token = self
+            .backend
+            .identities
+            .seal(&session, self.backend.is_level_3());
+        let token = token.map_err(|error| {
             errors::unavailable(format!("Cannot issue temporary credentials: {error}"))
         })?;
-        if token.len() > TOKEN_LEN_MAX {
-            let text = "The session does not fit in a token. Shorten Policy, or have the issuer \
-                        put fewer groups in the web identity token";
-            return Err(StsError::new("PackedPolicyTooLarge", text));
-        }
+        let text = "The session does not fit in a token. Shorten Policy, or have the issuer put \
+                    fewer groups in the web identity token";
+        let token = token.ok_or_else(|| StsError::new("PackedPolicyTooLarge", text))?;
         tracing::debug!(?session, role = ?session.role, "issued temporary credentials");
         let trail = &self.head.trail;
         trail.note(|record| record.issued_key = Some(session.access_key.clone()));

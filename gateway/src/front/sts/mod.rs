@@ -21,6 +21,7 @@ use self::issuers::{Https, KeyCache};
 use self::parameters::Parameters;
 use self::response::StsError;
 use crate::front::access::{TEXT_LEN_MAX, bounded};
+use crate::front::auth;
 use crate::front::request::{Head, Target};
 use crate::front::s3::{Backend, errors};
 use crate::front::service::Client;
@@ -98,7 +99,12 @@ impl Sts {
             };
             Ok(response::success(action, &result?))
         };
-        outcome.await.unwrap_or_else(StsError::into_response)
+        let outcome: Result<_, StsError> = outcome.await;
+        // No action has an effect, so it is enough to hold back the response.
+        let code = outcome.as_ref().err().map(|error| error.code.as_str());
+        let paced = auth::pace(backend, &head, code).await;
+        let outcome = paced.map_err(StsError::from).and(outcome);
+        outcome.unwrap_or_else(StsError::into_response)
     }
 }
 

@@ -10,7 +10,7 @@ const NAMESPACE: &str = "https://sts.amazonaws.com/doc/2011-06-15/";
 #[derive(Debug)]
 pub(super) struct StsError {
     status: StatusCode,
-    code: String,
+    pub(super) code: String,
     message: String,
 }
 

@@ -142,6 +142,42 @@ async fn vault_serves_named_keys_and_its_failures_are_retryable() {
     assert_unavailable(kms.unwrap_key(&encryption).await, "permission denied");
     wrap(&kms, KeySource::Cluster).await.unwrap();
     assert!(!format!("{kms:?}").contains("expired"));
+    assert!(kms.vault_fault().unwrap().contains("permission denied"));
+    kms.set_vault_token("good".into());
+    kms.unwrap_key(&encryption).await.unwrap();
+    assert_eq!(kms.vault_fault(), None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_passing_error_of_vault_is_retried() {
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    pace();
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let kms = Kms::vault(Keyring::ephemeral(), settings(&listener));
+    let count = std::sync::Arc::new(AtomicUsize::new(0));
+    let flaky = move |request| {
+        let failure = [412, 500, 307].get(count.fetch_add(1, Ordering::Relaxed));
+        async move {
+            let mut response = transit(request).await.unwrap();
+            if let Some(status) = failure {
+                *response.status_mut() = http::StatusCode::from_u16(*status).unwrap();
+                // Without TLS, the token must not leave this host.
+                let elsewhere = "http://127.0.0.2:1/".parse().unwrap();
+                response.headers_mut().insert("location", elsewhere);
+            }
+            Ok::<_, std::convert::Infallible>(response)
+        }
+    };
+    tokio::spawn(async move {
+        let service = hyper::service::service_fn(flaky);
+        let stream = TokioIo::new(listener.accept().await.unwrap().0);
+        http1::Builder::new()
+            .serve_connection(stream, service)
+            .await
+    });
+    wrap(&kms, named("photos")).await.unwrap();
+    assert_eq!(kms.vault_fault(), None);
 }
 
 #[tokio::test(start_paused = true)]

@@ -12,15 +12,27 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use enfilade_crypto::DataKey;
 use enfilade_crypto::tls::http::HttpsClient;
-use http::{HeaderValue, Request, StatusCode};
+use http::{HeaderValue, Request, Response, StatusCode, Uri};
 use http_body_util::Full;
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
+use prometheus::IntGauge;
 use serde::Deserialize;
 use serde_json::json;
+use tokio::time::Instant;
 
 use super::{KmsError, check_name};
 
 const MAX_RESPONSE_LEN: usize = 64 * 1024;
+
+/// The pauses between the attempts of one request.
+const RETRY_PAUSES_MS: [u64; 3] = [50, 200, 800];
+
+/// The longest time between two renewals, and that after a failure.
+const RENEWAL_PERIOD: Duration = Duration::from_secs(60);
+const RENEWAL_RETRY: Duration = Duration::from_secs(5);
+
+/// A failed request is reported until one succeeds, or for this long.
+const FAULT_AGE_MAX: Duration = Duration::from_secs(600);
 
 /// How to reach a transit secrets engine.
 pub struct VaultSettings {
@@ -46,6 +58,26 @@ pub(super) struct Vault {
     client: HttpsClient,
     /// Whether the last connection failed, so that an outage is logged once.
     unreachable: AtomicBool,
+    /// The URL at which the token renews itself.
+    renewal: String,
+    /// Whether the token has been renewed before.
+    is_renewable: AtomicBool,
+    faults: Mutex<Faults>,
+    pub(super) failing: IntGauge,
+}
+
+/// The causes for which the last request and the last renewal failed.
+#[derive(Default)]
+struct Faults {
+    request: Option<(String, Instant)>,
+    renewal: Option<String>,
+}
+
+impl Faults {
+    fn cause(&self) -> Option<&String> {
+        let request = self.request.as_ref().map(|(cause, _)| cause);
+        request.or(self.renewal.as_ref())
+    }
 }
 
 #[derive(Default, Deserialize)]
@@ -53,6 +85,22 @@ struct Reply {
     data: Option<Data>,
     #[serde(default)]
     errors: Vec<String>,
+    auth: Option<Auth>,
+}
+
+impl Reply {
+    fn errors(&self) -> String {
+        self.errors.join("; ").chars().take(200).collect()
+    }
+
+    fn refusal(&self, status: StatusCode) -> String {
+        format!("it answered {status} {:?}", self.errors())
+    }
+}
+
+#[derive(Deserialize)]
+struct Auth {
+    lease_duration: u64,
 }
 
 #[derive(Deserialize)]
@@ -83,6 +131,10 @@ impl Vault {
             timeout,
             client,
             unreachable: AtomicBool::new(false),
+            renewal: format!("{}/v1/auth/token/renew-self", address.trim_end_matches('/')),
+            is_renewable: AtomicBool::new(false),
+            faults: Mutex::default(),
+            failing: super::metrics::failing(),
         }
     }
 
@@ -90,8 +142,11 @@ impl Vault {
         self.default_key.as_deref()
     }
 
-    pub(super) fn set_token(&self, token: String) {
-        *self.token.write() = token;
+    /// Returns whether the token differs from the previous one.
+    pub(super) fn set_token(&self, token: &str) -> bool {
+        let is_new = std::mem::replace(&mut *self.token.write(), token.to_owned()) != token;
+        self.is_renewable.fetch_and(!is_new, Ordering::Relaxed);
+        is_new
     }
 
     /// Returns `name | newline | Vault's ciphertext | newline | sealed data key`.
@@ -142,41 +197,140 @@ impl Vault {
         name: &str,
         body: serde_json::Value,
     ) -> Result<Data, KmsError> {
+        let url = format!("{}/{operation}/{name}", self.base);
+        let (outcome, is_fault) = match self.post(url, &body).await {
+            Ok((
+                status,
+                Reply {
+                    data: Some(data), ..
+                },
+            )) if status.is_success() => (Ok(data), false),
+            // The key or the ciphertext is at fault, not the server or the token.
+            Ok((StatusCode::BAD_REQUEST, reply)) if reply.errors().contains("key not found") => {
+                return Err(KmsError::NoSuchKey(name.into()));
+            }
+            Ok((status, reply)) => (
+                Err(reply.refusal(status)),
+                status != StatusCode::BAD_REQUEST,
+            ),
+            Err(cause) => (Err(cause), true),
+        };
+        if is_fault || outcome.is_ok() {
+            self.note(|faults| {
+                faults.request = outcome.as_ref().err().cloned().zip(Some(Instant::now()))
+            });
+        }
+        outcome.map_err(|cause| failure(name, cause))
+    }
+
+    /// Renews the token, which also shows whether Vault works. Returns the time until the next call.
+    pub(super) async fn renew(&self) -> Duration {
+        let outcome = self.post(self.renewal.clone(), &json!({})).await;
+        let lease = outcome.as_ref().ok().and_then(|it| it.1.auth.as_ref());
+        let lease = lease.map(|auth| Duration::from_secs(auth.lease_duration));
+        let was_renewed = self
+            .is_renewable
+            .fetch_or(lease.is_some(), Ordering::Relaxed);
+        let fault = match outcome {
+            // A token need not be renewable, or be allowed to renew itself.
+            Ok((status, _)) if status.is_success() || status.is_client_error() && !was_renewed => {
+                None
+            }
+            Ok((status, reply)) => Some(reply.refusal(status)),
+            Err(cause) => Some(cause),
+        };
+        let pause = fault.as_ref().map_or(RENEWAL_PERIOD, |_| RENEWAL_RETRY);
+        self.note(|faults| {
+            faults.renewal = fault.map(|cause| format!("cannot renew the token: {cause}"));
+            faults
+                .request
+                .take_if(|(_, at)| at.elapsed() > FAULT_AGE_MAX);
+        });
+        let third = lease
+            .filter(|lease| !lease.is_zero())
+            .map(|lease| lease / 3);
+        third.map_or(pause, |third| third.min(pause))
+    }
+
+    /// The cause of its current failure.
+    pub(super) fn fault(&self) -> Option<String> {
+        self.faults.lock().cause().cloned()
+    }
+
+    fn note(&self, change: impl FnOnce(&mut Faults)) {
+        let mut faults = self.faults.lock();
+        change(&mut faults);
+        if let Some(cause) = faults.cause().filter(|_| self.failing.get() == 0) {
+            tracing::warn!(cause, url = self.base, "Vault is failing");
+        }
+        self.failing.set(faults.cause().is_some().into());
+    }
+
+    /// Sends a request, and repeats it after an error that usually passes.
+    async fn post(
+        &self,
+        mut url: String,
+        body: &serde_json::Value,
+    ) -> Result<(StatusCode, Reply), String> {
+        let attempts = async {
+            let mut pauses = RETRY_PAUSES_MS.into_iter().map(Duration::from_millis);
+            loop {
+                let response = self.send(&url, body).await;
+                let passes = response.as_ref().map_or(true, |response| {
+                    matches!(
+                        response.status().as_u16(),
+                        307 | 412 | 429 | 500 | 502..=504
+                    )
+                });
+                let Some(pause) = pauses.next().filter(|_| passes) else {
+                    let response = response?;
+                    let reply = serde_json::from_slice(response.body()).unwrap_or_default();
+                    return Ok((response.status(), reply));
+                };
+                let active = response
+                    .ok()
+                    .and_then(|response| redirection(&url, &response));
+                url = active.unwrap_or(url);
+                tokio::time::sleep(pause).await;
+            }
+        };
+        let late = |_| format!("no reply within {:?}", self.timeout);
+        tokio::time::timeout(self.timeout, attempts)
+            .await
+            .map_err(late)?
+    }
+
+    async fn send(&self, url: &str, body: &serde_json::Value) -> Result<Response<Bytes>, String> {
         let mut token = HeaderValue::from_str(&self.token.read())
-            .map_err(|_| failure(name, "the token contains invalid characters"))?;
+            .map_err(|_| "the token contains invalid characters")?;
         token.set_sensitive(true);
-        let request = Request::post(format!("{}/{operation}/{name}", self.base))
+        let request = Request::post(url)
             .header("x-vault-token", token)
             .header("x-vault-request", "true")
             .header(http::header::CONTENT_TYPE, "application/json")
             .body(Full::new(Bytes::from(body.to_string())))
-            .map_err(|error| failure(name, error))?;
-        let sent = tokio::time::timeout(self.timeout, self.client.send(request, MAX_RESPONSE_LEN));
-        let response = sent
-            .await
-            .map_err(|_| failure(name, format_args!("no reply within {:?}", self.timeout)))?
-            .map_err(|error| {
-                // The cause names internal addresses, which S3 clients need not learn.
-                if !self.unreachable.swap(true, Ordering::Relaxed) {
-                    tracing::warn!(%error, url = self.base, "cannot reach Vault");
-                }
-                failure(name, "the connection failed or its certificate was refused")
-            })?;
-        self.unreachable.store(false, Ordering::Relaxed);
-        let status = response.status();
-        let reply: Reply = serde_json::from_slice(response.body()).unwrap_or_default();
-        let errors: String = reply.errors.join("; ").chars().take(200).collect();
-        match reply.data {
-            Some(data) if status.is_success() => Ok(data),
-            _ if status == StatusCode::BAD_REQUEST && errors.contains("key not found") => {
-                Err(KmsError::NoSuchKey(name.into()))
-            }
-            _ => Err(failure(
-                name,
-                format_args!("it answered {status} {errors:?}"),
-            )),
+            .map_err(|error| error.to_string())?;
+        let sent = self.client.send(request, MAX_RESPONSE_LEN).await;
+        if let (false, Err(error)) = (
+            self.unreachable.swap(sent.is_err(), Ordering::Relaxed),
+            &sent,
+        ) {
+            tracing::warn!(%error, url = self.base, "cannot reach Vault");
         }
+        // The cause names internal addresses, which S3 clients need not learn.
+        sent.map_err(|_| "the connection failed or its certificate was refused".to_owned())
     }
+}
+
+/// The active server that a standby names. The token goes to another host only over TLS.
+fn redirection(url: &str, response: &Response<Bytes>) -> Option<String> {
+    let location = response.headers().get(http::header::LOCATION)?;
+    let (old, new): (Uri, Uri) = (url.parse().ok()?, location.to_str().ok()?.parse().ok()?);
+    let is_safe = match (old.scheme_str()?, new.scheme_str()?) {
+        ("https", scheme) => scheme == "https",
+        _ => old.host() == new.host(),
+    };
+    (is_safe && response.status() == StatusCode::TEMPORARY_REDIRECT).then(|| new.to_string())
 }
 
 impl fmt::Debug for Vault {

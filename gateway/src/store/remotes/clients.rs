@@ -440,6 +440,7 @@ fn open(remote: &Remote, keyring: &Keyring, meter: Meter) -> Result<Client, Remo
             S3Client::open_with(endpoint, &credentials()?, options, meter).map(Client::Bucket)
         }
         RemoteKind::Webhook => {
+            let endpoint = &remote.unsealed_endpoint(keyring)?;
             Webhook::open_with(endpoint, &credentials()?, options, meter).map(Client::Webhook)
         }
     }

@@ -8,6 +8,7 @@ mod metrics;
 mod ownership;
 #[cfg(test)]
 mod tests;
+mod webhook_url;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -23,6 +24,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::clients::{OWNER_LEASE, Remotes};
 pub use self::ownership::{copy_key, identity, owner_of};
+pub use self::webhook_url::abridged;
 
 /// The kind of a remote's document. The document has the remote's name.
 pub const DOCUMENT: &str = "remote";
@@ -113,6 +115,10 @@ pub struct Remote {
     /// The prices of a tier, in billionths of any currency. They require level 3.
     #[serde(default, skip_serializing_if = "is_default")]
     pub prices: BTreeMap<Price, u64>,
+    /// The whole URL of a webhook whose `endpoint` is abridged, sealed and in hexadecimal. It
+    /// requires level 3.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    sealed_url: Option<String>,
 }
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {
@@ -135,6 +141,7 @@ impl Remote {
             term: None,
             options: Options::default(),
             prices: BTreeMap::new(),
+            sealed_url: None,
         }
     }
 

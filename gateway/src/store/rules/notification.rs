@@ -83,6 +83,18 @@ impl Subscriptions {
         Ok(all)
     }
 
+    /// Removes the element with which `mc event add` asks for reads unless it is told otherwise.
+    /// They are not published, so the stored configuration must not list them.
+    pub(crate) fn without_reads(xml: &[u8]) -> Vec<u8> {
+        const READS: &str = "<Event>s3:ObjectAccessed:*</Event>";
+        match str::from_utf8(xml) {
+            Ok(text) if Self::of_xml(text.replace(READS, "").as_bytes()).is_ok() => {
+                text.replace(READS, "").into()
+            }
+            _ => xml.to_vec(),
+        }
+    }
+
     /// The names of the webhooks.
     pub(crate) fn webhooks(&self) -> Vec<&str> {
         let mut names: Vec<&str> = self.0.iter().map(|one| one.webhook.as_str()).collect();

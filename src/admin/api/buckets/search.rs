@@ -62,13 +62,14 @@ async fn search(
     let page = gateway(&cluster).await?.search(requester, &request).await;
     let page = page.map_err(|error| AdminError::new(error.status, error.message))?;
     let (objects, next) = (page.objects.join(","), serde_json::Value::from(page.next));
-    let body = format!(r#"{{"objects":[{objects}],"next":{next}}}"#);
+    let warnings = serde_json::Value::from(page.warnings);
+    let body = format!(r#"{{"objects":[{objects}],"next":{next},"warnings":{warnings}}}"#);
     Ok(([(CONTENT_TYPE, "application/json")], body).into_response())
 }
 
 /// This process's gateway. A process without that role starts one at its first search, which has
 /// no listener, no jobs and no access to drives.
-async fn gateway(cluster: &Cluster) -> Result<Arc<Gateway>, AdminError> {
+pub(in crate::api) async fn gateway(cluster: &Cluster) -> Result<Arc<Gateway>, AdminError> {
     let admin = &cluster.admin;
     if let Some(gateway) = admin.gateway.get().and_then(Weak::upgrade) {
         return Ok(gateway);

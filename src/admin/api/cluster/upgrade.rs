@@ -38,6 +38,7 @@ async fn finish(cluster: Cluster) -> Reply<Upgrade> {
         // Users and encryption need the first master key, which is generated at level 2.
         custodian.settle(KEYRING_TIMEOUT).await;
     }
+    crate::api::remotes::seal_urls(&cluster).await?;
     Ok(Json(levels))
 }
 

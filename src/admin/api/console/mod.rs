@@ -2,6 +2,7 @@
 
 mod objects;
 pub(super) mod session;
+mod sign_in;
 
 use axum::middleware::map_response;
 use axum::response::{IntoResponse as _, Redirect, Response};
@@ -35,6 +36,7 @@ pub(super) fn routes() -> Routes {
         .route("/console/", get(async || file("index.html")))
         .route("/console/{*name}", get(named_file))
         .merge(session::routes())
+        .merge(sign_in::routes())
         .merge(objects::routes())
         .layer(map_response(async |response: Response| protect(response)))
 }

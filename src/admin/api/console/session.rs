@@ -10,10 +10,12 @@ use enfilade_core::connections::Call;
 use enfilade_core::env::Env;
 use enfilade_gateway::identity::Credential;
 use enfilade_host::plural::counted;
+use enfilade_iam::SessionSource;
 use http::StatusCode;
 use http::header::{COOKIE, HOST, RETRY_AFTER, SET_COOKIE};
 use http::request::Parts;
 use http::uri::Authority;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use subtle::ConstantTimeEq as _;
 use tokio::time::timeout;
@@ -65,7 +67,10 @@ impl User {
     ) -> Result<Self, AdminError> {
         let token = session.session_token.as_deref();
         match auth::look_up(admin, &session.access_key, token, false).await {
-            Ok(credential) if session.has_secret(&credential.secret_key) => {
+            Ok(credential)
+                if session.has_secret(&credential.secret_key)
+                    && session.key_state == key_state(admin, &session.access_key) =>
+            {
                 audit::claim(parts, &session.access_key);
                 audit::verified(parts, &credential.caller);
                 // Otherwise the server would close the connection during a long download.
@@ -116,6 +121,13 @@ impl FromRequestParts<Arc<Admin>> for User {
     async fn from_request_parts(parts: &mut Parts, admin: &Arc<Admin>) -> Result<Self, AdminError> {
         Self::of(admin, parts).await
     }
+}
+
+/// The state of a user's key, as of the last lookup.
+fn key_state(admin: &Admin, access_key: &str) -> Option<SessionSource> {
+    let documents = admin.documents().ok()?.current();
+    let directory = admin.identities.directory(&documents);
+    directory.session_source(access_key)
 }
 
 /// Finds the session that has the request's CSRF token. Reads need the token too: a browser sends
@@ -175,10 +187,10 @@ fn forbidden(message: &str) -> AdminError {
 }
 
 #[derive(Deserialize)]
-struct Login {
-    access_key: String,
-    secret_key: String,
-    session_token: Option<String>,
+pub(super) struct Login {
+    pub(super) access_key: String,
+    pub(super) secret_key: String,
+    pub(super) session_token: Option<String>,
 }
 
 #[derive(Serialize)]
@@ -213,22 +225,39 @@ async fn show(State(admin): State<Arc<Admin>>, user: User, parts: Parts) -> Repl
 }
 
 async fn log_in(State(admin): State<Arc<Admin>>, request: Request) -> Result<Response, AdminError> {
+    let (parts, login) = read_login(request).await?;
+    require_private_login(&admin, &parts)?;
+    open(&admin, &parts, login).await
+}
+
+/// Reads the body of a request that no session authenticates yet.
+pub(super) async fn read_login<T: DeserializeOwned>(
+    request: Request,
+) -> Result<(Parts, T), AdminError> {
     let (parts, body) = request.into_parts();
-    let read = Json::<Login>::from_request(Request::new(body), &());
+    let read = Json::<T>::from_request(Request::new(body), &());
     let late = |_| AdminError::bad_request("the request body did not arrive in time");
     let Json(login) = timeout(BODY_TIMEOUT, read).await.map_err(late)??;
     if !parts.headers.contains_key(CSRF_HEADER) {
         return Err(forbidden("cannot log in: add the header x-enfilade-csrf"));
     }
-    require_private_login(&admin, &parts)?;
+    Ok((parts, login))
+}
+
+/// Verifies credentials, and responds with a new session.
+pub(super) async fn open(
+    admin: &Admin,
+    parts: &Parts,
+    login: Login,
+) -> Result<Response, AdminError> {
     let token = login.session_token.filter(|token| !token.is_empty());
-    let found = match auth::look_up(&admin, &login.access_key, token.as_deref(), false).await {
+    let found = match auth::look_up(admin, &login.access_key, token.as_deref(), false).await {
         Err(error) if error.status != StatusCode::UNAUTHORIZED => return Err(error),
         found => found.ok(),
     };
     let known = found.as_ref().map(|_| login.access_key.as_str());
-    audit::claim(&parts, known.unwrap_or(audit::UNKNOWN_KEY));
-    let peer = client(&parts).peer;
+    audit::claim(parts, known.unwrap_or(audit::UNKNOWN_KEY));
+    let peer = client(parts).peer;
     let credential = match admin.sessions.verify_login(peer, found, &login.secret_key) {
         Ok(Some(credential)) => credential,
         Err(wait) => return Ok(too_many_failures(wait)),
@@ -240,22 +269,25 @@ async fn log_in(State(admin): State<Arc<Admin>>, request: Request) -> Result<Res
             ));
         }
     };
-    audit::verified(&parts, &credential.caller);
-    for (replaced, _) in sessions(&admin, &parts) {
+    audit::verified(parts, &credential.caller);
+    for (replaced, _) in sessions(admin, parts) {
         admin.sessions.close(replaced);
     }
-    let (id, session) = admin.sessions.open(login.access_key, token, &credential);
+    let state = key_state(admin, &login.access_key);
+    let (id, session) = admin
+        .sessions
+        .open(login.access_key, token, &credential, state);
     let arn = credential.caller.arn();
     tracing::info!(arn, ?peer, "a user logged in to the console");
     let user = User {
         session,
         credential,
     };
-    let headers = [(SET_COOKIE, cookie(&parts, &id, LIFETIME.as_secs()))];
-    Ok((headers, report(&admin, &user, &parts)).into_response())
+    let headers = [(SET_COOKIE, cookie(parts, &id, LIFETIME.as_secs()))];
+    Ok((headers, report(admin, &user, parts)).into_response())
 }
 
-fn too_many_failures(wait: Duration) -> Response {
+pub(super) fn too_many_failures(wait: Duration) -> Response {
     let seconds = wait.as_secs() + u64::from(wait.subsec_nanos() > 0);
     let message = format!(
         "cannot log in: too many logins from this address have failed; try again in {}",
@@ -266,7 +298,7 @@ fn too_many_failures(wait: Duration) -> Response {
 }
 
 /// A login sends the secret key as HTTP Basic does, so it needs TLS where Basic is disabled.
-fn require_private_login(admin: &Admin, parts: &Parts) -> Result<(), AdminError> {
+pub(super) fn require_private_login(admin: &Admin, parts: &Parts) -> Result<(), AdminError> {
     if admin.access.basic_auth || client(parts).secure {
         return Ok(());
     }

@@ -105,6 +105,20 @@ pub(super) fn issue(
     })
 }
 
+/// Seals the secret anew. Sessions are bound to its sealed form, so enabling the key again does not
+/// revive them. A revocation must not fail for lack of the keyring.
+pub(super) fn end_sessions(admin: &Admin, key: &mut AccessKey) {
+    let context = secret_context(&key.id);
+    let sealed = hex::decode(&key.sealed_secret).unwrap_or_default();
+    let secret = admin.keyring.open(&context, &sealed);
+    match secret.and_then(|secret| admin.keyring.seal(&context, &secret)) {
+        Ok(sealed) => key.sealed_secret = hex::encode(sealed),
+        Err(error) => {
+            tracing::warn!(%error, key = key.id, "enabling this key would revive its sessions");
+        }
+    }
+}
+
 /// A copy of the user who has the key `id`, and the key's position.
 fn locate(transaction: &Transaction, id: &str) -> Result<(User, usize), AdminError> {
     let user = transaction.directory.user_of_key(id);
@@ -139,6 +153,9 @@ async fn set_disabled(
     edit(&cluster, |transaction| {
         let (mut user, index) = locate(transaction, &id)?;
         user.keys[index].disabled = disabled;
+        if disabled {
+            end_sessions(&cluster.admin, &mut user.keys[index]);
+        }
         transaction.put(USER, &user.name, &user)?;
         Ok(describe(&user, &user.keys[index]))
     })
@@ -150,6 +167,7 @@ async fn rotate(Param(id): Param<String>, cluster: Cluster) -> Reply<model::Issu
     edit(&cluster, |transaction| {
         let (mut user, index) = locate(transaction, &id)?;
         user.keys[index].disabled = true;
+        end_sessions(&cluster.admin, &mut user.keys[index]);
         issue(transaction, &cluster.admin, user, None, None)
     })
     .await

@@ -5,6 +5,7 @@ mod groups;
 mod keys;
 mod oidc;
 mod policies;
+pub(crate) mod review;
 mod roles;
 mod users;
 
@@ -13,8 +14,10 @@ use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
 use enfilade_core::api::document::{DocumentEdit, DocumentKey, Documents};
+use enfilade_core::api::level::Level;
 use enfilade_core::api::root::{RootRefusal, RootView};
 use enfilade_core::env::Env;
+use enfilade_iam::policy::Place;
 use enfilade_iam::{Directory, Policy, PolicyKind, ROOT_ACCOUNT};
 use serde::Serialize;
 use tokio::time::timeout;
@@ -102,6 +105,20 @@ impl Transaction<'_> {
             }
         }
         Ok(())
+    }
+
+    fn require_level_3(&self, feature: &str) -> Result<(), AdminError> {
+        super::extract::require_level(self.view, Level::THIRD, feature)
+    }
+
+    /// Refuses a new policy that cannot apply, or that an older process could not read.
+    fn check_policy(&self, policy: &Policy, place: Place<'_>) -> Result<(), AdminError> {
+        let reviewed = policy.review(place, self.directory);
+        reviewed.map_err(|error| AdminError::bad_request(format!("invalid policy: {error}")))?;
+        match policy.needs_level_3() {
+            true => self.require_level_3("an action, a resource or a key of this policy"),
+            false => Ok(()),
+        }
     }
 
     fn put(&mut self, kind: &str, name: &str, value: &impl Serialize) -> Result<(), AdminError> {

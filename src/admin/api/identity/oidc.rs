@@ -3,15 +3,17 @@
 use std::net::IpAddr;
 
 use enfilade_iam::OidcProvider;
-use enfilade_iam::directory::OIDC_PROVIDER;
+use enfilade_iam::directory::{OIDC_PROVIDER, ROLE};
 use http::Uri;
 use serde_json::Value;
 
-use super::{check, directory, edit, unique_id};
+use super::{Transaction, check, edit, find, unique_id};
 use crate::api::error::{AdminError, Reply};
 use crate::api::extract::{Cluster, Json, Param};
+use crate::api::routes::Admin;
 use crate::api::table::Access::{Read, Write};
 use crate::api::table::{Route, get, post};
+use crate::console::oidc::{self, Settings};
 use crate::model::identity as model;
 
 pub(super) fn routes() -> Vec<Route> {
@@ -24,7 +26,7 @@ pub(super) fn routes() -> Vec<Route> {
     ]
 }
 
-fn describe(provider: &OidcProvider) -> model::OidcProvider {
+fn describe(provider: &OidcProvider, console: Option<Settings>) -> model::OidcProvider {
     model::OidcProvider {
         name: provider.name.clone(),
         arn: provider.arn(),
@@ -32,18 +34,16 @@ fn describe(provider: &OidcProvider) -> model::OidcProvider {
         audiences: provider.audiences.clone(),
         jwks: provider.jwks.clone(),
         jwks_url: provider.jwks_url.clone(),
+        console_roles: console.map(|it| it.roles).unwrap_or_default(),
     }
 }
 
 async fn list(cluster: Cluster) -> Reply<Vec<model::OidcProvider>> {
-    Ok(Json(
-        directory(&cluster)
-            .await?
-            .oidc_providers()
-            .values()
-            .map(describe)
-            .collect(),
-    ))
+    let documents = cluster.documents().await?;
+    let directory = cluster.admin.identities.directory(&documents);
+    let all = directory.oidc_providers().values();
+    let all = all.map(|it| describe(it, Settings::of(&documents, &it.name)));
+    Ok(Json(all.collect()))
 }
 
 /// Keys that were fetched without TLS could be anyone's.
@@ -151,13 +151,50 @@ async fn add(
             return Err(AdminError::conflict(message));
         }
         transaction.put(OIDC_PROVIDER, &provider.name, &provider)?;
-        Ok(describe(&provider))
+        let console = set_console(transaction, &cluster.admin, &provider, &new)?;
+        Ok(describe(&provider, console))
     })
     .await
 }
 
+/// Stores or removes the settings of a sign-in to the console.
+fn set_console(
+    transaction: &mut Transaction,
+    admin: &Admin,
+    provider: &OidcProvider,
+    new: &model::AddOidcProvider,
+) -> Result<Option<Settings>, AdminError> {
+    if new.console_roles.is_empty() {
+        let is_plain = new.console_secret.is_none() && new.console_scopes.is_empty();
+        check(
+            is_plain,
+            || "the console's secret and scopes need a console role",
+        )?;
+        let _ = transaction.delete(oidc::KIND, &provider.name);
+        return Ok(None);
+    }
+    transaction.require_level_3("sign-in to the console")?;
+    for role in &new.console_roles {
+        find(transaction.directory.roles(), ROLE, role)?;
+    }
+    let seal = |it: &String| {
+        admin
+            .keyring
+            .seal(&oidc::secret_context(provider), it.as_bytes())
+    };
+    let sealed = new.console_secret.as_ref().map(seal).transpose();
+    let settings = Settings {
+        roles: new.console_roles.clone(),
+        scopes: new.console_scopes.clone(),
+        sealed_secret: sealed.map_err(AdminError::unavailable)?.map(hex::encode),
+    };
+    transaction.put(oidc::KIND, &provider.name, &settings)?;
+    Ok(Some(settings))
+}
+
 async fn remove(Param(name): Param<String>, cluster: Cluster) -> Reply<model::Name> {
     edit(&cluster, |transaction| {
+        let _ = transaction.delete(oidc::KIND, &name);
         transaction.delete(OIDC_PROVIDER, &name)
     })
     .await

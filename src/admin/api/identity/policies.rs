@@ -4,9 +4,10 @@ use std::collections::BTreeSet;
 
 use enfilade_core::api::document::{DocumentEdit, DocumentKey};
 use enfilade_iam::directory::{GROUP, NamedPolicy, POLICY, ROLE, USER};
+use enfilade_iam::policy::Place;
 use enfilade_iam::{Directory, Policy, PolicyKind};
 
-use super::{Transaction, check_name, directory, edit, find};
+use super::{Transaction, check_name, directory, edit, find, review};
 use crate::api::error::{AdminError, Reply};
 use crate::api::extract::{Cluster, Json, Param};
 use crate::api::table::Access::{Read, Write};
@@ -51,7 +52,9 @@ fn holders(directory: &Directory, policy: &str) -> Vec<String> {
 }
 
 fn describe(directory: &Directory, name: &str, policy: &NamedPolicy) -> model::Policy {
+    let parsed = Policy::parse(&policy.text, PolicyKind::Identity).ok();
     model::Policy {
+        warning: parsed.and_then(|it| Some(it.idle_denial()?.to_string())),
         name: name.to_owned(),
         built_in: policy.built_in,
         attached_to: holders(directory, name),
@@ -97,11 +100,12 @@ async fn add(cluster: Cluster, Json(new): Json<model::AddPolicy>) -> Reply<model
         replace,
     } = &new;
     check_name(POLICY, name)?;
-    Policy::parse(document, PolicyKind::Identity)
+    let policy = Policy::parse(document, PolicyKind::Identity)
         .map_err(|error| AdminError::bad_request(format!("invalid policy {name}: {error}")))?;
     let document = document.trim_start_matches('\u{feff}');
     edit(&cluster, |transaction| {
         check_editable(transaction.directory, name)?;
+        transaction.check_policy(&policy, Place::Identity(&review::admin_resources()))?;
         let exists = transaction.exists(POLICY, name);
         if exists && !replace {
             let message = format!("policy {name} already exists; pass --replace to change it");
@@ -120,6 +124,7 @@ async fn add(cluster: Cluster, Json(new): Json<model::AddPolicy>) -> Reply<model
                 false => Vec::new(),
             },
             document: document.to_owned(),
+            warning: policy.idle_denial().map(|it| it.to_string()),
         })
     })
     .await

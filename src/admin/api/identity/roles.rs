@@ -1,6 +1,7 @@
 //! Roles.
 
 use enfilade_iam::directory::{ACCOUNT, ROLE};
+use enfilade_iam::policy::Place;
 use enfilade_iam::{Policy, PolicyKind, ROOT_ACCOUNT, Role};
 
 use super::{check, directory, edit, find, unique_id};
@@ -52,7 +53,7 @@ async fn show(Param(name): Param<String>, cluster: Cluster) -> Reply<model::Role
 }
 
 async fn add(cluster: Cluster, Json(new): Json<model::AddRole>) -> Reply<model::Role> {
-    Policy::parse(&new.trust_policy, PolicyKind::Trust)
+    let trust = Policy::parse(&new.trust_policy, PolicyKind::Trust)
         .map_err(|error| AdminError::bad_request(format!("invalid trust policy: {error}")))?;
     let max_session_s = new
         .max_session_seconds
@@ -62,6 +63,7 @@ async fn add(cluster: Cluster, Json(new): Json<model::AddRole>) -> Reply<model::
         || "max_session_seconds must be between 1 and 12 hours",
     )?;
     edit(&cluster, |transaction| {
+        transaction.check_policy(&trust, Place::Trust)?;
         let directory = transaction.directory;
         let mut role = match directory.role(&new.name).filter(|_| new.replace) {
             Some(role) => role.clone(),

@@ -161,10 +161,11 @@ async fn set_disabled(
     disabled: bool,
 ) -> Reply<model::User> {
     edit(&cluster, |transaction| {
-        let user = User {
-            disabled,
-            ..find(transaction.directory.users(), USER, &name)?.clone()
-        };
+        let mut user = find(transaction.directory.users(), USER, &name)?.clone();
+        user.disabled = disabled;
+        for key in user.keys.iter_mut().filter(|_| disabled) {
+            keys::end_sessions(&cluster.admin, key);
+        }
         transaction.put(USER, &name, &user)?;
         Ok(describe(&user))
     })

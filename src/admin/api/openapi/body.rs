@@ -61,6 +61,7 @@ bodies! {
     identity::Holder, identity::IssuedKey, identity::Key, identity::Name, identity::OidcProvider,
     identity::Policy, identity::Role, identity::User, import::ImportRequest,
     inline::InlineMoveRequest, join::IssuedJoinToken, join::JoinTokenRequest,
+    join::JoinTokenInfo,
     keyring::KeyringStatus, keyring::KmsKey, model::AddEnclosure, model::BucketAccess,
     model::BucketUsage, model::Drive, model::Enclosure, model::EnclosureResponse, model::ErrorBody,
     model::Fault, model::Group, model::MoveReplica, model::MoveRequest, model::MoveResponse,

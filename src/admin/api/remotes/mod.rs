@@ -14,7 +14,7 @@ use enfilade_core::api::root::RootRefusal;
 use enfilade_core::env::Env;
 use enfilade_gateway::remotes::{self, Remote, RemoteKind};
 
-pub(super) use self::registration::check_storage_class_name;
+pub(super) use self::registration::{check_storage_class_name, seal_urls};
 pub(crate) use self::report::warnings;
 use super::error::AdminError;
 use super::extract::{Cluster, Json, Param};

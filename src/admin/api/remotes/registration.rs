@@ -59,6 +59,7 @@ pub(super) async fn add(
         }
         _ => probe(&cluster, &mut remote).await.map_err(failed)?,
     }
+    seal_url(&cluster, &mut remote).await?;
     insert(&cluster, &remote).await?;
     report::one(&cluster, &remote).await
 }
@@ -113,8 +114,30 @@ pub(super) async fn update(
             remote = probed;
         }
     }
+    seal_url(&cluster, &mut remote).await?;
     store(&cluster, &remote, revision).await?;
     report::one(&cluster, &remote).await
+}
+
+/// Seals the URL of a webhook, unless an older gateway may need it. Returns whether it did.
+async fn seal_url(cluster: &Cluster, remote: &mut Remote) -> Result<bool, AdminError> {
+    if Level::new(cluster.view().await?.level) < Level::THIRD {
+        return Ok(false);
+    }
+    let sealed = remote.seal_url(&cluster.admin.keyring);
+    sealed.map_err(AdminError::unavailable)
+}
+
+/// Seals the URLs that were stored below level 3.
+pub(in crate::api) async fn seal_urls(cluster: &Cluster) -> Result<(), AdminError> {
+    let documents = cluster.documents().await?;
+    for mut remote in remotes::all(&documents) {
+        let revision = documents.get(&remote.key()).map_or(0, |it| it.revision);
+        if seal_url(cluster, &mut remote).await? {
+            store(cluster, &remote, revision).await?;
+        }
+    }
+    Ok(())
 }
 
 async fn check_level(cluster: &Cluster, settings: &RemoteSettings) -> Result<(), AdminError> {
@@ -220,10 +243,10 @@ fn is_within(inner: &Remote, outer: &Remote) -> bool {
 }
 
 fn apply(cluster: &Cluster, remote: &mut Remote, new: &RemoteSettings) -> Result<(), RemoteError> {
-    let endpoint = &mut remote.endpoint;
     if let Some(url) = &new.url {
-        endpoint.location = url.parse()?;
+        remote.set_location(url.parse()?);
     }
+    let endpoint = &mut remote.endpoint;
     for (field, value) in [
         (&mut endpoint.endpoint, &new.endpoint),
         (&mut endpoint.region, &new.region),

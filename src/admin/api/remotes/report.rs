@@ -75,7 +75,10 @@ async fn describe(
     RemoteJson {
         id: remote.id.to_string(),
         kind: remote.kind,
-        url: remote.endpoint.location.to_string(),
+        url: match remote.kind {
+            RemoteKind::Webhook => remotes::abridged(&remote.endpoint.location.to_string()),
+            _ => remote.endpoint.location.to_string(),
+        },
         custom_ca: remote.endpoint.ca_pem.is_some(),
         credentials: remote.credential_source().to_owned(),
         state,
@@ -139,6 +142,12 @@ pub(crate) async fn warnings(admin: &Admin, facts: &Facts, documents: &Documents
     }
     let mut faults = facts.inspection.remote_faults.clone();
     faults.extend(admin.remote_faults());
+    warnings.extend(faults.get(crate::api::routes::VAULT).map(|fault| {
+        format!(
+            "Vault is failing: {fault}; objects with its keys are unavailable until it is \
+             unsealed and accepts the token"
+        )
+    }));
     for remote in &all {
         let Remote { name, kind, .. } = remote;
         if let Some(fault) = faults.get(name) {

@@ -250,6 +250,22 @@ async fn a_disabled_or_rotated_key_ends_its_session_for_good() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_idle_session_does_not_return_when_its_key_or_user_is_enabled_again() {
+    let admin = cluster();
+    for kind in ["keys", "users"] {
+        let key = add_user(&admin, kind, Some("admin")).await;
+        let browser = Browser::of(&admin, &key).await;
+        let name = if kind == "keys" { &key.user } else { kind };
+        for action in ["disable", "enable"] {
+            let route = format!("{kind}/{name}/{action}");
+            assert_eq!(post(&admin, &route, json!({})).await.status, 200);
+        }
+        assert_eq!(browser.session().await.error(), 401);
+        assert_eq!(Browser::of(&admin, &key).await.session().await.status, 200);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_flood_of_logins_ends_only_its_own_sessions() {
     let admin = cluster();
     let root = Browser::of(&admin, &admin.credentials).await;

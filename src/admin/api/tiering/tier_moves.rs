@@ -2,6 +2,7 @@
 
 use enfilade_core::api::document::Documents;
 use enfilade_core::api::key::KEY_LEN_MAX;
+use enfilade_core::api::level::Level;
 use enfilade_core::api::search::{Condition, Filter};
 use enfilade_core::env::{self, Env};
 use enfilade_gateway::jobs::{JobSpec, MoveAction};
@@ -51,7 +52,7 @@ async fn start(cluster: Cluster, Json(request): Json<TierMoveRequest>) -> Reply<
         )));
     }
     let condition = match &request.expression {
-        Some(expression) => Some(condition(&documents, expression).await?),
+        Some(expression) => Some(condition(view.level, &documents, expression).await?),
         None => None,
     };
     let spec = JobSpec::Move {
@@ -67,15 +68,24 @@ async fn start(cluster: Cluster, Json(request): Json<TierMoveRequest>) -> Reply<
 }
 
 /// Validates the expression of a job. A blank one, as from an unset variable, would move all.
-async fn condition(documents: &Documents, expression: &str) -> Result<Condition, AdminError> {
+async fn condition(
+    level: u32,
+    documents: &Documents,
+    expression: &str,
+) -> Result<Condition, AdminError> {
     if expression.trim().is_empty() {
         let text = "the search expression is empty; omit it to move every object";
         return Err(AdminError::bad_request(text));
     }
     let condition = search::condition(documents, expression, Env::real().clock.wall_ms());
-    let checked = env::spawn_blocking(move || Filter::new(&condition).map(|_| condition)).await;
-    let checked = checked.map_err(AdminError::internal)?;
-    checked.map_err(AdminError::bad_request)
+    let check = move || match Filter::new(&condition).map_err(AdminError::bad_request)? {
+        filter if filter.needs_level_3() && Level::new(level) < Level::THIRD => {
+            Err(AdminError::conflict(search::NEEDS_LEVEL_3))
+        }
+        _ => Ok(condition),
+    };
+    let checked = env::spawn_blocking(check).await;
+    checked.map_err(AdminError::internal)?
 }
 
 /// The tier with this name, or the only one.

@@ -20,12 +20,30 @@ pub struct JoinTokenRequest {
     /// The time for which the token is valid; by default, 3600.
     #[serde(default)]
     pub valid_seconds: Option<u64>,
+    /// The number of hosts that may use it; at most and by default, 1000.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub uses: Option<u32>,
+}
+
+/// A join token that has not expired.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct JoinTokenInfo {
+    pub id: String,
+    /// The end of its validity, in Unix milliseconds.
+    pub expires_ms: u64,
+    /// The number of hosts that may use it.
+    pub uses: u32,
+    /// The addresses of the hosts that have used it.
+    pub used_by: Vec<String>,
 }
 
 /// The response of `POST token/join`.
 #[derive(Serialize, Deserialize, ToSchema)]
 pub struct IssuedJoinToken {
     pub token: String,
+    /// Its name in `cluster token list`; `null` below level 3.
+    #[serde(default)]
+    pub id: Option<String>,
     /// The admin port that a joining host contacts, `host:port`.
     pub address: String,
     /// The end of the token's validity, in Unix milliseconds.

@@ -100,6 +100,9 @@ pub struct Policy {
     pub attached_to: Vec<String>,
     /// Its JSON text.
     pub document: String,
+    /// Describes a denial that can never apply.
+    #[serde(default)]
+    pub warning: Option<String>,
 }
 
 /// The body of `POST policies`.
@@ -199,6 +202,9 @@ pub struct OidcProvider {
     pub audiences: Vec<String>,
     pub jwks: Option<String>,
     pub jwks_url: Option<String>,
+    /// The roles of a sign-in to the console.
+    #[serde(default)]
+    pub console_roles: Vec<String>,
 }
 
 /// The body of `POST oidc-providers`. A replacement with the same issuer keeps its sessions.
@@ -211,6 +217,15 @@ pub struct AddOidcProvider {
     /// The key set as JSON text, instead of `jwks_url`.
     pub jwks: Option<String>,
     pub jwks_url: Option<String>,
+    /// Offers sign-in to the console, with the first of these roles that trusts the user.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub console_roles: Vec<String>,
+    /// The scopes that the console asks for besides `openid`, `profile` and `email`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub console_scopes: Vec<String>,
+    /// The client secret of the first audience, if the provider requires one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub console_secret: Option<String>,
     #[serde(default)]
     pub replace: bool,
 }

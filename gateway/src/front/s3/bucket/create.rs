@@ -13,18 +13,21 @@ use crate::front::request::RequestContext;
 use crate::front::s3::acl::{self, BucketAcl};
 use crate::front::s3::bucket::ownership::{self, Ownership};
 use crate::front::s3::bucket::{CLASSIC, propose};
+use crate::front::s3::tagging::{self, BucketTags};
 use crate::front::s3::{Backend, errors};
 use crate::store::config::BucketConfig;
 use crate::store::owner::{account_of, stored_owner};
 use crate::store::quota::creator_document;
 use crate::store::rules::lock::enabled_document;
+use crate::store::text::tags::{Tags, to_document};
 
-/// The settings that a request's headers give the new bucket.
+/// The settings that a request gives the new bucket.
 struct Options {
     /// `None` for a private bucket.
     grants: Option<Vec<Grant>>,
     ownership: Option<Ownership>,
     has_lock: bool,
+    tags: Tags,
 }
 
 impl Options {
@@ -52,6 +55,7 @@ impl Options {
             grants,
             ownership: ownership.filter(|set| !is_implied(*set)),
             has_lock: lock.is_some(),
+            tags: tagging::of_new_bucket(&context.extras.body)?,
         })
     }
 
@@ -62,6 +66,7 @@ impl Options {
             (self.ownership.is_some(), "s3:PutBucketOwnershipControls"),
             (self.has_lock, "s3:PutBucketObjectLockConfiguration"),
             (self.has_lock, "s3:PutBucketVersioning"),
+            (!self.tags.is_empty(), "s3:PutBucketTagging"),
         ];
         let required = actions.into_iter().filter(|(is_due, _)| *is_due);
         required.map(|(_, action)| action)
@@ -78,6 +83,9 @@ impl Options {
         }
         if self.has_lock {
             documents.push((OBJECT_LOCK.to_owned(), enabled_document()));
+        }
+        if !self.tags.is_empty() {
+            documents.push((BucketTags::KIND.to_owned(), to_document(&self.tags)));
         }
         Ok(documents)
     }
@@ -99,8 +107,11 @@ pub(crate) async fn create(
     backend.root().await?;
     let options = Options::of(backend, context, account)?;
     for action in options.actions() {
-        backend.require_level_2("A bucket with an ACL, ownership controls or object lock")?;
-        context.authorize_in_account(backend, action, &input.bucket)?;
+        backend.require_level_2("A bucket with an ACL, tags, ownership controls or object lock")?;
+        // AWS asks for this action, and a policy for PutBucketTagging allows the same.
+        let other = (action == "s3:PutBucketTagging").then_some("s3:TagResource");
+        let authorize = |action| context.authorize_in_account(backend, action, &input.bucket);
+        authorize(action).or_else(|error| other.map_or(Err(error), authorize))?;
     }
     let (name, created_ms) = (input.bucket.clone(), backend.env.clock.wall_ms());
     let identities = backend.identities.directory(&backend.view.documents());
@@ -152,7 +163,9 @@ async fn recreate(
 ) -> S3Result<bool> {
     let ownership = Ownership::of(backend, bucket)?;
     let differs = options.ownership.is_some_and(|wanted| wanted != ownership);
-    if backend.settings.region != CLASSIC || options.has_lock || differs {
+    let stored = backend.config::<BucketTags>(bucket).ok().flatten();
+    let has_tags = options.tags.is_empty() || stored.is_some_and(|it| it.0 == options.tags);
+    if backend.settings.region != CLASSIC || options.has_lock || differs || !has_tags {
         return Ok(false);
     }
     let private = || acl::private(account_of(bucket));

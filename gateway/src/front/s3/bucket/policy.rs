@@ -1,5 +1,6 @@
 //! Bucket policies.
 
+use enfilade_iam::policy::Place;
 use enfilade_iam::{Policy, PolicyKind};
 use s3s::dto::{
     DeleteBucketPolicyInput, DeleteBucketPolicyOutput, GetBucketPolicyInput, GetBucketPolicyOutput,
@@ -16,6 +17,10 @@ use crate::store::config::BucketConfig;
 
 /// The longest policy, as in S3.
 const LEN_MAX: usize = 20 << 10;
+
+/// The refusal of a policy that an older gateway could not read.
+pub(crate) const NEEDS_LEVEL_3: &str = "the policy has an action, a resource or a key that needs \
+    cluster level 3; upgrade all processes, then run `enfilade upgrade finish`";
 
 /// The policy of a bucket. Stored as the JSON of the request.
 pub(crate) struct BucketPolicy {
@@ -74,8 +79,14 @@ pub(crate) async fn put(
     let parsed = BucketPolicy::parse(body).map_err(malformed)?;
     let checked = parsed.policy.check_bucket(&bucket.name);
     checked.map_err(|error| malformed(error.to_string()))?;
-    // Another gateway may have set the block a moment ago.
+    // The block may have been set, or a user added, a moment ago.
     backend.root().await?;
+    let directory = backend.identities.directory(&backend.view.documents());
+    let reviewed = (parsed.policy).review(Place::Bucket(&bucket.name), &directory);
+    reviewed.map_err(|error| malformed(error.to_string()))?;
+    if !backend.is_level_3() && parsed.policy.needs_level_3() {
+        return Err(malformed(NEEDS_LEVEL_3.to_owned()));
+    }
     if parsed.is_public && PublicAccessBlock::of(backend, bucket)?.block_public_policy {
         return Err(errors::denied(
             "The policy is public, and the bucket's BlockPublicPolicy setting refuses public \

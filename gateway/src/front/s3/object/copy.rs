@@ -6,6 +6,8 @@
 
 mod source;
 
+pub(crate) use source::resolve_plus;
+
 use enfilade_core::api::command::{KeyOp, Refusal, Versioning};
 use enfilade_core::api::extension::{Amendment, Extension, KeySource, StoredClass};
 use enfilade_core::api::record::{ChecksumAlgorithm, ChecksumScope, ObjectRecord};

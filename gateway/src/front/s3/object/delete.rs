@@ -132,6 +132,8 @@ pub(crate) async fn many(
     let began = clock.now();
     let outcomes: Vec<_> = stream::iter(objects)
         .map(|object| async move {
+            // A denied key waits for nothing, and its policy may be costly.
+            tokio::task::coop::consume_budget().await;
             let version = object.version_id.as_deref();
             let note_outcome = context.trail.deleting(&object.key, version);
             let outcome = match clock.now().saturating_sub(began) < TIME_MAX {

@@ -13,6 +13,7 @@ pub(super) mod restore;
 mod summary;
 pub(super) mod write;
 
+pub(crate) use copy::resolve_plus;
 pub(crate) use read::{get, head};
 pub(crate) use restore::restore;
 pub(crate) use summary::attributes;

@@ -6,9 +6,11 @@ use enfilade_core::api::key::ObjectKey;
 use enfilade_core::api::query::FetchedObject;
 use enfilade_core::api::record::ObjectRecord;
 use enfilade_core::api::root::Bucket;
+use http::HeaderValue;
 use s3s::dto::CopySource;
 use s3s::{S3ErrorCode, S3Result};
 
+use crate::front::access::{SOURCE_LEN_MAX, bounded};
 use crate::front::auth::Action;
 use crate::front::request::RequestContext;
 use crate::front::s3::backend::{checked_key, response_version_id};
@@ -19,6 +21,53 @@ use crate::front::s3::sse::{self, Cipher, CustomerKey};
 use crate::front::s3::{Backend, errors};
 use crate::store::object_io::{self, StoredBlob};
 use crate::store::qos::{Direction, Pass};
+
+/// Rewrites each plus in the source of a copy to `target` as a space, unless no such object exists.
+/// The request is admitted afterwards, so that policies see the key that is read.
+pub(crate) async fn resolve_plus(
+    backend: &Backend,
+    context: &mut RequestContext,
+    (target, target_key): (Option<&str>, Option<&str>),
+) -> S3Result<Option<HeaderValue>> {
+    let header = context.extras.headers.get("x-amz-copy-source");
+    let text = header.and_then(|value| str::from_utf8(value.as_bytes()).ok());
+    let text = text.filter(|text| text.contains('+'));
+    let spaced = text
+        .map(|text| text.replace('+', "%20"))
+        .unwrap_or_default();
+    let (
+        Ok(CopySource::Bucket {
+            bucket,
+            key,
+            version_id,
+        }),
+        Ok(value),
+    ) = (CopySource::parse(&spaced), HeaderValue::try_from(&spaced))
+    else {
+        return Ok(None);
+    };
+    let mut rewritten = context.clone();
+    (rewritten.extras.headers).insert("x-amz-copy-source", value.clone());
+    // Only a caller who is admitted with one of the two keys may cause a lookup.
+    if rewritten.admit(backend, target, target_key).await.is_err() {
+        context.admit(backend, target, target_key).await?;
+    }
+    let found = async {
+        let bucket = context.other_bucket(backend, &bucket, None).await?;
+        let (at, version) = (ObjectKey::new(bucket.id, &*key), version_id.as_deref());
+        backend.found(&at, version, context.operation).await
+    };
+    match found.await {
+        Ok(_) => *context = rewritten,
+        Err(error) if error.status_code().is_some_and(|it| it.is_client_error()) => {
+            return Ok(None);
+        }
+        Err(error) => return Err(error),
+    }
+    let source = bounded(&spaced, SOURCE_LEN_MAX);
+    context.trail.note(|it| it.copy_source = Some(source));
+    Ok(Some(value))
+}
 
 /// An object that the caller may read, and whose preconditions hold.
 pub(super) struct Source<'a> {
