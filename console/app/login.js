@@ -1,9 +1,10 @@
 // The login page.
 
 import { signIn } from "../lib/api.js";
-import { h } from "../lib/dom.js";
+import { h, patch } from "../lib/dom.js";
 import { form } from "../lib/form.js";
-import { banner } from "../lib/ui.js";
+import { banner, button, errorBanner } from "../lib/ui.js";
+import { beginSignIn, providers } from "./providers.js";
 
 /** @import { Field } from "../lib/form.js" */
 
@@ -34,7 +35,7 @@ const FIELDS = [
  * Replaces the content of `app` with the login page.
  * @param {HTMLElement} app
  * @param {() => void} onSignedIn
- * @param {string} [notice]
+ * @param {HTMLElement} [notice]
  */
 export function login(app, onSignedIn, notice) {
   /** @param {Record<string, string>} values */
@@ -43,12 +44,21 @@ export function login(app, onSignedIn, notice) {
     await signIn({ access_key: access_key.trim(), secret_key, session_token: token });
     onSignedIn();
   };
+  const notices = h("div", { class: "slot" }, notice);
+  const choices = h("div", { class: "stack slot" });
+  /** @param {string} name */
+  const choice = (name) => {
+    const begin = () => beginSignIn(name).catch((error) => patch(notices, errorBanner(error)));
+    return h("div", { class: "actions" }, button(`Sign in with ${name}`, begin));
+  };
+  providers().then((names) => patch(choices, names.map(choice)));
   const panel = h(
     "div",
     { class: "card card-body stack" },
     h("h1", null, "Sign in"),
-    notice && banner("info", notice),
+    notices,
     form({ fields: FIELDS, submit: "Sign in", onSubmit }),
+    choices,
   );
   const warning = "This connection is not encrypted. Your secret key is sent as plain text.";
   document.title = "Sign in · Enfilade";

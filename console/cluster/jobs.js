@@ -8,7 +8,17 @@ import { poll } from "../lib/poll.js";
 import { href } from "../lib/router.js";
 import { table } from "../lib/table.js";
 import { toast } from "../lib/toast.js";
-import { badge, banner, button, card, empty, facts, pageHeader, progress } from "../lib/ui.js";
+import {
+  badge,
+  banner,
+  button,
+  card,
+  empty,
+  facts,
+  pageHeader,
+  progress,
+  warningBanners,
+} from "../lib/ui.js";
 import { complete, shortId, stateBadge } from "./model.js";
 import { movementCard, volumes } from "./repairs.js";
 
@@ -34,6 +44,7 @@ import { movementCard, volumes } from "./repairs.js";
  * @property {number} skipped
  * @property {number} failed
  * @property {string[]} notes
+ * @property {string[]} [warnings]
  * @property {string | null} error
  * @property {{entries: number, oldest_seconds: number, dropped: number} | null} backlog
  */
@@ -263,6 +274,7 @@ function showJob(job) {
   dialog(
     { title: titleOf(job), wide: true },
     job.error && banner("bad", job.error),
+    warningBanners(job.warnings),
     facts([
       ["Id", h("code", null, job.id)],
       ["Subject", job.subject || NONE],

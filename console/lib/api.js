@@ -26,9 +26,10 @@ export class ApiError extends Error {
   /**
    * @param {string} message
    * @param {number} status
+   * @param {ErrorOptions} [options]
    */
-  constructor(message, status) {
-    super(message);
+  constructor(message, status, options) {
+    super(message, options);
     this.status = status;
   }
 }
@@ -139,9 +140,12 @@ export async function resumeSession() {
   }
 }
 
-/** @param {{access_key: string, secret_key: string, session_token?: string}} credentials */
-export async function signIn(credentials) {
-  current = await request("POST", "/console/api/session", credentials);
+/**
+ * @param {object} credentials A key, or for `oidc/finish` the answer of a provider.
+ * @param {"session" | "oidc/finish"} [route]
+ */
+export async function signIn(credentials, route = "session") {
+  current = await request("POST", `/console/api/${route}`, credentials);
   remember("csrf", current?.csrf_token);
 }
 

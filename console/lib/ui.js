@@ -124,6 +124,14 @@ export function prose(text) {
   return text.split(/`([^`]+)`/).map((part, index) => (index % 2 ? h("code", null, part) : part));
 }
 
+/**
+ * The server's warnings. They may quote what a user typed, so backquotes stay as they are.
+ * @param {string[]} [texts]
+ */
+export function warningBanners(texts = []) {
+  return texts.map((text) => banner("warn", text));
+}
+
 /** @param {unknown} error */
 export function errorBanner(error) {
   return banner("bad", prose(message(error)));

@@ -1,4 +1,4 @@
-// The settings of one bucket: its class, compression, space, extraction, limits and lifecycle.
+// The settings of one bucket: its storage, limits, lifecycle, access, protection and replication.
 
 import { isActive, jobProgress } from "../cluster/jobs.js";
 import { stateBadge } from "../cluster/model.js";
@@ -10,16 +10,21 @@ import { poll } from "../lib/poll.js";
 import { href } from "../lib/router.js";
 import { table } from "../lib/table.js";
 import { badge, banner, button, card, empty, facts, loading, pageHeader } from "../lib/ui.js";
+import { ACL, OWNERSHIP, POLICY, PUBLIC_ACCESS } from "./access.js";
 import { breadcrumbs, inline, literal, permissions } from "./common.js";
+import { settingCard } from "./configuration.js";
 import { changeClass } from "./conversion.js";
 import { extractionCard } from "./extraction.js";
 import { lifecycleCard } from "./lifecycle.js";
+import { ENCRYPTION, LOCK } from "./protection.js";
 import { qosCard } from "./qos.js";
 import { quotasCard } from "./quotas.js";
+import { replicationCard } from "./replication.js";
 
 /** @import { Job } from "../cluster/jobs.js" */
 /** @import { Page } from "../lib/router.js" */
 /** @import { Column } from "../lib/table.js" */
+/** @import { Setting } from "./configuration.js" */
 
 /**
  * @typedef {object} Settings
@@ -58,7 +63,13 @@ export async function render(page) {
   const bucket = page.query.get("bucket");
   if (!bucket) return location.replace(href(["buckets"]));
   page.setTitle(`Settings of ${bucket}`);
-  const denied = await permissions({ bucket }, ["s3:PutLifecycleConfiguration"]);
+  const denied = await permissions({ bucket }, [
+    "s3:PutLifecycleConfiguration",
+    "s3:PutReplicationConfiguration",
+    ...[POLICY, PUBLIC_ACCESS, OWNERSHIP, ENCRYPTION, LOCK].flatMap(({ writes }) => writes ?? []),
+  ]);
+  /** @param {Setting} setting */
+  const panel = (setting) => settingCard({ bucket, signal: page.signal, denied }, setting);
   const operators = "Only operators can see the class, the compression and the limits of a bucket.";
   page.root.append(
     breadcrumbs(bucket, ""),
@@ -72,6 +83,11 @@ export async function render(page) {
         ]
       : [banner("info", operators)]),
     lifecycleCard(page, bucket, denied("s3:PutLifecycleConfiguration")),
+    panel(POLICY),
+    h("div", { class: "columns" }, [PUBLIC_ACCESS, OWNERSHIP].map(panel)),
+    panel(ACL),
+    h("div", { class: "columns" }, [ENCRYPTION, LOCK].map(panel)),
+    replicationCard(page, bucket, denied("s3:PutReplicationConfiguration")),
   );
 }
 

@@ -5,7 +5,7 @@ import { confirmDialog } from "../lib/dialog.js";
 import { h, patch } from "../lib/dom.js";
 import { bytes, count, plural } from "../lib/format.js";
 import { poll } from "../lib/poll.js";
-import { banner, facts, progress } from "../lib/ui.js";
+import { banner, facts, progress, warningBanners } from "../lib/ui.js";
 import { literal } from "./common.js";
 
 /** @import { Child } from "../lib/dom.js" */
@@ -19,6 +19,7 @@ import { literal } from "./common.js";
  * @property {number} objects
  * @property {number} bytes
  * @property {string[]} notes
+ * @property {string[]} [warnings]
  * @property {string | null} error
  */
 
@@ -44,7 +45,7 @@ export async function confirmDryRun({ change, job, warnings = [], apply }) {
   let applied = Promise.resolve(false);
   await confirmDialog({
     title: "Dry run",
-    body: [h("p", null, change), warnings.map((text) => banner("warn", text)), notices, result],
+    body: [h("p", null, change), warningBanners(warnings), notices, result],
     submit: "Apply",
     action: () => (applied = apply().then(() => true)),
   });
@@ -62,6 +63,7 @@ export async function confirmDryRun({ change, job, warnings = [], apply }) {
 function report(job, counting) {
   const finished = job.state === "done";
   return [
+    warningBanners(job.warnings),
     facts([
       ["Examined", plural(job.scanned, "version")],
       ["Would be copied or moved", `${plural(job.objects, "object")}, ${bytes(job.bytes)}`],

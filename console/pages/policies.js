@@ -15,7 +15,14 @@ import { removeButton } from "./identity-actions.js";
 /** @import { Page } from "../lib/router.js" */
 /** @import { Refresh } from "./identity-actions.js" */
 
-/** @typedef {{name: string, built_in: boolean, attached_to: string[], document: string}} Policy */
+/**
+ * @typedef {object} Policy
+ * @property {string} name
+ * @property {boolean} built_in
+ * @property {string[]} attached_to
+ * @property {string} document
+ * @property {string | null} [warning] Describes a Deny that can never apply.
+ */
 
 const REFRESH_SECONDS = 15;
 const EXAMPLE = {
@@ -35,7 +42,8 @@ export function render(page) {
   /** @param {Policy} policy */
   const name = (policy) => {
     const link = h("button", { class: "link", onclick: () => show(policy) }, policy.name);
-    return inline(link, policy.built_in && badge("Built in"));
+    const warning = policy.warning && badge("Ineffective Deny", "warn");
+    return inline(link, policy.built_in && badge("Built in"), warning);
   };
   /** @param {Policy} policy */
   const buttons = (policy) =>
@@ -72,9 +80,10 @@ export function render(page) {
 }
 
 /** @param {Policy} policy */
-function show({ name, document }) {
+function show({ name, document, warning }) {
   const text = JSON.stringify(JSON.parse(document), null, 2);
-  dialog({ title: `Policy ${name}`, wide: true }, h("pre", { tabindex: 0 }, text));
+  const note = warning && banner("warn", warning);
+  dialog({ title: `Policy ${name}`, wide: true }, note, h("pre", { tabindex: 0 }, text));
 }
 
 /**
@@ -96,12 +105,17 @@ function edit(refresh, policy) {
   return formDialog({
     title: policy ? `Edit the policy ${policy.name}` : "Add a policy",
     wide: true,
-    intro: holders.length > 0 && inline("A change applies at once to", badges(holders, "info")),
+    intro: (policy?.warning || holders.length > 0) && [
+      policy?.warning && banner("warn", policy.warning),
+      holders.length > 0 && inline("A change applies at once to", badges(holders, "info")),
+    ],
     fields: policy ? [text] : [{ name: "name", label: "Name", required: true }, text],
     submit: "Save",
     onSubmit: async ({ name = policy?.name, document }) => {
-      await post("/policies", { name, document, replace: Boolean(policy) });
+      /** @type {Policy} */
+      const saved = await post("/policies", { name, document, replace: Boolean(policy) });
       toast(`Saved the policy ${name}.`);
+      if (saved.warning) show(saved);
       await refresh();
     },
   });

@@ -45,8 +45,9 @@ export function address({ bucket, key, versionId }, query) {
 }
 
 /**
- * Sends a request, and rejects unless it succeeds. Unlike `fetch`, XMLHttpRequest reports the
- * progress of an upload, and parses XML under the console's content security policy.
+ * Sends a request, and rejects unless it succeeds. The error's `cause` is the S3 error code.
+ * Unlike `fetch`, XMLHttpRequest reports the progress of an upload, and parses XML under the
+ * console's content security policy.
  * @param {string} method
  * @param {Target} target
  * @param {Options} [options]
@@ -73,7 +74,7 @@ export async function send(method, target, { query, headers, body, signal, onPro
   // A slow copy or completion reports its failure in the body of a 200 response.
   const failed = xml(request)?.localName === "Error";
   if (failed || request.status < 200 || request.status > 299) {
-    throw new ApiError(cause(request), request.status);
+    throw new ApiError(cause(request), request.status, { cause: text(xml(request), "Code") });
   }
   return request;
 }
@@ -95,7 +96,7 @@ export async function query(method, target, options) {
  * syntax error violates the content security policy.
  * @param {XMLHttpRequest} request
  */
-function xml(request) {
+export function xml(request) {
   return request.responseText.startsWith("<") ? request.responseXML?.documentElement : undefined;
 }
 
@@ -105,19 +106,22 @@ function cause(request) {
   if (request.getResponseHeader("content-type")?.startsWith("application/json")) {
     if (request.responseText) return `${JSON.parse(request.responseText).error}`;
   }
-  if (request.status === 403) return "access denied: your policies do not allow this request";
   const root = xml(request);
-  const explained = root && (text(root, "Message") || text(root, "Code"));
+  if (request.status === 403) {
+    const reason = text(root, "Message").replace(/^Access Denied[.:]? ?/i, "");
+    return `access denied: ${reason || "your policies do not allow this request"}`;
+  }
+  const explained = text(root, "Message") || text(root, "Code");
   return explained || `the server responded with status ${request.status}`;
 }
 
 /**
  * The text of the first descendant with this name, or an empty string.
- * @param {Element} parent
+ * @param {Element | undefined} root
  * @param {string} name
  */
-export function text(parent, name) {
-  return parent.getElementsByTagName(name)[0]?.textContent ?? "";
+export function text(root, name) {
+  return root?.getElementsByTagName(name)[0]?.textContent ?? "";
 }
 
 /**
@@ -128,6 +132,15 @@ export function text(parent, name) {
 export function element(name, value) {
   const escaped = `${value}`.replace(/[<>&\r]/g, (character) => `&#${character.charCodeAt(0)};`);
   return `<${name}>${escaped}</${name}>`;
+}
+
+/**
+ * The XML of an element that contains other elements.
+ * @param {string} name
+ * @param {string[]} children Their XML.
+ */
+export function parent(name, ...children) {
+  return `<${name}>${children.join("")}</${name}>`;
 }
 
 /**

@@ -14,8 +14,11 @@ export const FILTERS = [
   {
     name: "name",
     label: "Key contains",
-    condition: (part) =>
-      `LOWER(key) LIKE LOWER(${quoted(`%${part.replace(/[%_!]/g, "!$&")}%`)}) ESCAPE '!'`,
+    condition: (part) => {
+      const patterns = spellings(`%${part.replace(/[%_!]/g, "!$&")}%`);
+      const tests = patterns.map((pattern) => `LOWER(key) LIKE LOWER(${pattern}) ESCAPE '!'`);
+      return tests.length > 1 ? `(${tests.join(" OR ")})` : tests.join("");
+    },
   },
   {
     name: "type",
@@ -31,7 +34,10 @@ export const FILTERS = [
     condition: (tag) => {
       const [name = "", ...value] = tag.split("=");
       const field = `tags.${quoted(name, '"')}`;
-      return value.length > 0 ? `${field} = ${quoted(value.join("="))}` : `${field} IS NOT NULL`;
+      if (value.length === 0) return `${field} IS NOT NULL`;
+      const all = spellings(value.join("="));
+      // With the bare field, the server would warn that each spelling misses the others.
+      return all.length > 1 ? `COALESCE(${field}, '') IN (${all.join(", ")})` : `${field} = ${all}`;
     },
   },
   {
@@ -83,6 +89,14 @@ export function expressionOf(values) {
   // An expression that stands alone is sent as typed, so that errors give the right position.
   if (used.every(({ name }) => name === "expression")) return values.expression?.trim() ?? "";
   return used.map(({ name, condition }) => condition(values[name] ?? "")).join(" AND ");
+}
+
+/**
+ * The SQL strings of a text with composed and with separate accents. `ILIKE` needs level 3.
+ * @param {string} text
+ */
+function spellings(text) {
+  return [...new Set([text, text.normalize("NFC"), text.normalize("NFD")])].map((it) => quoted(it));
 }
 
 /**

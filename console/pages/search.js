@@ -17,6 +17,7 @@ import {
   errorBanner,
   loading,
   pageHeader,
+  warningBanners,
 } from "../lib/ui.js";
 import { Pages, inline, literal } from "./common.js";
 import { confirmDryRun } from "./dry-run.js";
@@ -117,10 +118,13 @@ class Results {
       empty: () => (isSearching() ? null : empty("No matching objects", EMPTY_HINT)),
     });
     const footer = h("div", { class: "slot" });
+    const notes = h("div", { class: "card-body stack slot" });
+    const used = search.expression && copyable(search.expression, "expression");
     const step = async () => {
       const limit = PAGE_SIZE - objects.length;
-      /** @type {{objects: Found[], next: string | null}} */
+      /** @type {{objects: Found[], next: string | null, warnings?: string[]}} */
       const found = await post("/search", { ...search, limit, after }, signal);
+      patch(notes, used, warningBanners(found.warnings));
       objects.push(...found.objects);
       after = found.next;
       list.set(objects);
@@ -132,11 +136,8 @@ class Results {
     };
     this.element.replaceChildren();
     await step();
-    const used = search.expression && copyable(search.expression, "expression");
     const options = { title: "Results", actions: recallButton(search), flush: true };
-    this.element.replaceChildren(
-      card(options, used && h("div", { class: "card-body" }, used), list.element, footer),
-    );
+    this.element.replaceChildren(card(options, notes, list.element, footer));
     complete().catch((error) => signal.aborted || patch(footer, errorBanner(error)));
   }
 }
