@@ -78,6 +78,8 @@ def test_audit_lines_have_parameters_and_no_secrets(server, s3):
     server.admin("remote", "add", "hook", "http://127.0.0.1:1/hook?token=T0P-secret")
     assert find(server, path="/admin/v1/policies/admin/attach")["parameters"] == {"user": "carol"}
     assert find(server, path="/admin/v1/remotes")["parameters"]["url"].endswith("/hook?...")
+    assert attempt(server, "key", "disable", "T0P-secret").returncode != 0
+    assert find(server, path="/admin/v1/keys/(unknown)/disable")["status"] == 404
     s3.create_bucket(Bucket="locked", ObjectLockEnabledForBucket=True)
     deleted = s3.delete_object(Bucket="locked", Key="k", BypassGovernanceRetention=True)
     assert line_of(server, deleted)["parameters"] == {"bypass-governance-retention": "true"}

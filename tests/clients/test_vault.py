@@ -163,7 +163,7 @@ def test_a_token_is_renewed_and_its_revocation_is_reported(vault, tmp_path):
 
         def is_failing():
             with urllib.request.urlopen(f"{server.url('admin')}/metrics") as response:
-                return b"enfilade_vault_failing 1" in response.read()
+                return b"\nenfilade_vault_failing 1" in response.read()
 
         cluster.wait_for(lambda: age() > 15)
         s3 = server.client("s3")

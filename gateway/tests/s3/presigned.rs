@@ -3,6 +3,7 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use enfilade_core::env::Env;
 use hmac::{Hmac, KeyInit, Mac};
 use http::Request;
 use http_body_util::Full;
@@ -11,8 +12,9 @@ use crate::support::client::{ACCESS_KEY, Answer, Client, SECRET_KEY, call};
 use crate::support::cluster::Cluster;
 use crate::support::sign::{encode, sha256_hex};
 
-/// The year 2096.
-const EXPIRES: u64 = 4_000_000_000;
+fn in_an_hour() -> u64 {
+    Env::real().clock.wall_ms() / 1000 + 3600
+}
 
 /// A version 2 URL with a signature over `text`, in which `{}` stands for the expiry.
 fn url(target: &str, text: &str, expires: u64) -> String {
@@ -39,7 +41,7 @@ async fn version_2_parameters_stand_for_signed_headers() {
     let put = url(
         "/bucket/key?content-type=image%2Fpng&x-amz-meta-colour=dark%20red",
         "PUT\n\nimage/png\n{}\nx-amz-meta-colour:dark red\n/bucket/key",
-        EXPIRES,
+        in_an_hour(),
     );
     let headers = [
         ("content-type", "image/png"),
@@ -75,7 +77,7 @@ async fn a_version_2_url_expires_and_cannot_become_another_operation() {
     client.put("/bucket/key", "hello").await.expect(200);
     let get = |expires| url("/bucket/key?viewer=17", "GET\n\n\n{}\n/bucket/key", expires);
     assert_eq!(
-        send(&client, "GET", &get(EXPIRES), &[]).await.text(),
+        send(&client, "GET", &get(in_an_hour()), &[]).await.text(),
         "hello"
     );
     send(&client, "GET", &get(1), &[])
@@ -88,16 +90,16 @@ async fn a_version_2_url_expires_and_cannot_become_another_operation() {
         "legal-hold",
         "versionId=null",
     ] {
-        let changed = format!("{}&{added}", get(EXPIRES));
+        let changed = format!("{}&{added}", get(in_an_hour()));
         send(&client, "GET", &changed, &[]).await.expect(403);
     }
     let merged = url(
         "/bucket/key?response-expires=0%26versionId%3D1",
         "GET\n\n\n{}\n/bucket/key?response-expires=0&versionId=1",
-        EXPIRES,
+        in_an_hour(),
     );
     send(&client, "GET", &merged, &[]).await.expect(403);
-    let list = url("/bucket?list-type=2", "GET\n\n\n{}\n/bucket/", EXPIRES);
+    let list = url("/bucket?list-type=2", "GET\n\n\n{}\n/bucket/", in_an_hour());
     assert_eq!(
         send(&client, "GET", &list, &[]).await.elements("Key"),
         ["key"]
@@ -117,7 +119,7 @@ async fn a_version_2_upload_is_compared_with_its_claimed_sha256() {
         ("x-amz-checksum-sha256", &*sum),
         ("x-amz-content-sha256", &*hash),
     ];
-    let put = url("/bucket/key?", &text, EXPIRES);
+    let put = url("/bucket/key?", &text, in_an_hour());
     send(&client, "PUT", &put, &headers)
         .await
         .refused(400, "BadDigest");

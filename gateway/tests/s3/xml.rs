@@ -57,16 +57,17 @@ async fn a_multi_delete_deletes_exactly_the_key_that_its_xml_names() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_bucket_with_tags_is_not_created() {
+async fn a_bucket_is_created_with_its_tags() {
     let cluster = Cluster::start().await;
     let client = cluster.client();
     let body = "<CreateBucketConfiguration><Tags><Tag><Key>a</Key><Value>b</Value></Tag></Tags>\
                 </CreateBucketConfiguration>";
-    client
-        .put("/bucket", body)
-        .await
-        .refused(501, "NotImplemented");
-    client.head("/bucket").await.expect(404);
+    client.put("/bucket", body).await.expect(200);
+    let tags = client.get("/bucket?tagging").await;
+    assert_eq!(
+        [tags.elements("Key"), tags.elements("Value")],
+        [["a"], ["b"]]
+    );
 }
 
 #[tokio::test(start_paused = true)]

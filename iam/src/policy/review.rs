@@ -51,17 +51,13 @@ impl Policy {
     /// Checks that nothing in the policy is inapplicable in a way that AWS refuses, and that it
     /// names only resources of the admin API that exist.
     pub fn review(&self, place: Place<'_>, directory: &Directory) -> Result<(), PolicyError> {
-        self.first_problem(|statement| {
-            statement.check_principals(directory)?;
-            match place {
-                Place::Bucket(name) => {
-                    statement.check_actions(name)?;
-                    statement.check_keys()
-                }
-                Place::Identity(names) => statement.check_admin_resources(names),
-                Place::Trust => Ok(()),
-            }
-        })
+        self.first_problem(|statement| statement.review(place, directory, true))
+    }
+
+    /// The part of [`Self::review`] for which a new policy is refused. As in Ceph, a grant may name
+    /// an unknown account, or the wrong kind of resource: it then grants nothing.
+    pub fn admit(&self, place: Place<'_>, directory: &Directory) -> Result<(), PolicyError> {
+        self.first_problem(|statement| statement.review(place, directory, !statement.allows))
     }
 
     /// The first denial of an identity policy that can never apply. AWS accepts these.
@@ -113,10 +109,20 @@ impl<T> Selector<T> {
 }
 
 impl Statement {
-    fn check_principals(&self, directory: &Directory) -> Checked {
+    fn review(&self, place: Place<'_>, directory: &Directory, is_strict: bool) -> Checked {
+        self.check_principals(directory, is_strict)?;
+        match place {
+            Place::Bucket(name) if is_strict => self.check_actions(name).and(self.check_keys()),
+            Place::Bucket(_) => self.check_keys(),
+            Place::Identity(names) => self.check_admin_resources(names),
+            Place::Trust => Ok(()),
+        }
+    }
+
+    fn check_principals(&self, directory: &Directory, is_strict: bool) -> Checked {
         for principal in self.principals.iter().flat_map(|it| &it.items) {
             let (name, exists) = match principal {
-                Principal::Account(id) => (id, directory.account(id).is_some()),
+                Principal::Account(id) if is_strict => (id, directory.account(id).is_some()),
                 Principal::Arn(arn) => (arn, is_identity(arn, directory)),
                 _ => continue,
             };

@@ -52,9 +52,25 @@ fn a_bucket_statement_that_cannot_apply_is_named_but_parses() {
     for (changes, expected) in cases(table) {
         let policy = denial(changes, PolicyKind::Bucket).unwrap();
         let found = policy.review(Place::Bucket("masters"), &directory);
+        assert_eq!(policy.admit(Place::Bucket("masters"), &directory), found);
         let found = found.map_or_else(|error| error.to_string(), |()| "ok".to_owned());
         let found = found.trim_start_matches("Statement[0].");
         assert!(found.starts_with(expected), "{changes}: {found}");
+    }
+}
+
+#[test]
+fn a_grant_of_nothing_is_named_and_only_sometimes_refused() {
+    let (directory, place) = (Documents::default().load(), Place::Bucket("masters"));
+    for (change, is_admitted) in [
+        (r#""Resource": "B:masters""#, true),
+        (r#""Principal": {"AWS": "1"}"#, true),
+        (r#""Principal": {"AWS": "U:user/later"}"#, false),
+    ] {
+        let grant = format!(r#"{{"Effect": "Allow", {change}}}"#);
+        let policy = denial(&grant, PolicyKind::Bucket).unwrap();
+        assert!(policy.review(place, &directory).is_err());
+        assert_eq!(policy.admit(place, &directory).is_ok(), is_admitted);
     }
 }
 

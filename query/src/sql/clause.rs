@@ -2,6 +2,7 @@
 
 use super::compare::Comparison;
 use super::expression::Expr;
+use super::function::Function;
 use super::value::Value;
 
 /// A test of one column against one constant.
@@ -9,6 +10,8 @@ use super::value::Value;
 pub struct Clause {
     /// The position in [`super::Predicate::columns`].
     pub column: usize,
+    /// Whether the column is the argument of `DATE`.
+    pub is_day: bool,
     /// The operator, as if the column came first.
     pub test: Test,
     /// The constant.
@@ -42,12 +45,17 @@ impl Test {
 
 impl Clause {
     pub(super) fn of(left: &Expr, test: Test, right: &Expr) -> Option<Self> {
+        let (left, is_day) = match left {
+            Expr::Call(Function::Date, arguments) => (arguments.first()?, true),
+            _ => (left, false),
+        };
         let (Expr::Column(column, _), Expr::Literal(value)) = (left, right) else {
             return None;
         };
         let (column, value) = (*column, value.clone());
         Some(Self {
             column,
+            is_day,
             test,
             value,
         })

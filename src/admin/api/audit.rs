@@ -86,6 +86,14 @@ pub(super) async fn record(
     let mut response = next.run(request).await;
     let status = response.status();
     let mut is_refused = false;
+    // As in a refused body, a secret may be in the place of a key's id.
+    if let Some(record) = pending.draft.0.lock().as_mut()
+        && let Some((_, action)) = (record.path.strip_prefix(&format!("{PREFIX}/keys/")))
+            .and_then(|rest| rest.rsplit_once('/'))
+        && status == StatusCode::NOT_FOUND
+    {
+        record.path = format!("{PREFIX}/keys/{UNKNOWN_KEY}/{action}");
+    }
     pending.draft.edit(|record| {
         record.status = Some(status.as_u16());
         // Nothing has changed, and a secret may be in the wrong field.
@@ -188,7 +196,9 @@ fn redact(value: &mut Value) {
             }
         }
         Value::Array(items) => items.iter_mut().for_each(redact),
-        Value::String(text) if text.to_ascii_lowercase().starts_with("http") => {
+        Value::String(text)
+            if text.to_ascii_lowercase().starts_with("http") || text.contains('?') =>
+        {
             *text = abridged(text);
         }
         _ => {}

@@ -16,7 +16,7 @@ const HIDDEN: &str = "(hidden: it can name an object, which needs admin:Write)";
 /// The fields, at any depth, that the response to a request must not show.
 pub(super) fn fields(parts: &Parts, resource: &str) -> &'static [&'static str] {
     let fields: &[&str] = match resource {
-        "jobs" => &["notes", "error", "key", "cause"],
+        "jobs" => &["notes", "error", "key", "cause", "subject", "warnings"],
         "replication" => &["notes", "error"],
         "buckets" if parts.uri.path().ends_with("/replication") => &["notes", "error"],
         "groups" | "status" => &["range", "reasons", "warnings"],
@@ -58,15 +58,27 @@ fn hide(value: &mut Value, fields: &[&str], name: &str) {
         Value::String(text) if fields.contains(&name) => match (name, text.split_once('/')) {
             ("range", Some((bucket, key))) if !key.is_empty() => *text = format!("{bucket}/..."),
             ("range", _) => {}
-            ("reasons" | "warnings", _) => {
-                let example = text.find(" unreadable, such as ");
-                example
-                    .iter()
-                    .for_each(|at| text.truncate(at + " unreadable".len()));
+            ("subject", _) => {
+                cut(text, "", "/");
+                cut(text, "", " where ");
+            }
+            // The warnings of a job quote its expression.
+            ("reasons" | "warnings", _) if !fields.contains(&"subject") => {
+                cut(text, " unreadable", ", such as ");
+                if !text.starts_with("Vault ") {
+                    cut(text, " is failing", ": ");
+                }
             }
             _ => HIDDEN.clone_into(text),
         },
         _ => {}
+    }
+}
+
+/// Ends a text with `last`, if `next` follows that.
+fn cut(text: &mut String, last: &str, next: &str) {
+    if let Some(at) = text.find(&format!("{last}{next}")) {
+        text.truncate(at + last.len());
     }
 }
 
@@ -87,6 +99,21 @@ mod tests {
             "id": "a", "notes": [HIDDEN], "error": null, "tasks": [{"error": HIDDEN}],
             "range": ["", "staff/..."],
         }]);
+        assert_eq!(body, expected);
+    }
+
+    #[test]
+    fn a_text_ends_before_it_can_quote_a_key() {
+        let mut body = json!({
+            "subject": ["staff/z", "staff where key = 'a/z'", "staff to COLD"],
+            "warnings": ["tier COLD is failing: PUT staff/z: 403", "Vault is failing: sealed"],
+        });
+        hide(&mut body, &["subject"], "");
+        hide(&mut body, &["warnings"], "");
+        let expected = json!({
+            "subject": ["staff", "staff", "staff to COLD"],
+            "warnings": ["tier COLD is failing", "Vault is failing: sealed"],
+        });
         assert_eq!(body, expected);
     }
 }

@@ -50,7 +50,6 @@ impl Subject {
         (parts.headers).extend(headers.filter_map(|(name, value)| Some((name, value?))));
         let body = response.body().bytes().unwrap_or_default();
         let start = body.strip_suffix(b"</Error>");
-        let start = start.filter(|start| !start.ends_with(b"</HostId>"));
         let (Some(start), Some(code), Ok(head)) =
             (start, error_code(&body), Head::parse(parts, hosts))
         else {

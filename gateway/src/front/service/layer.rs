@@ -155,7 +155,7 @@ impl Layer {
         let (s3, env) = (&self.0.s3, &self.0.backend.env);
         let (mut exchange, id) = self.begin(&request);
         let expects = request.headers().contains_key(EXPECT) && request.version() < Version::HTTP_2;
-        let subject = Subject::of(&request);
+        let mut subject = Some(Subject::of(&request));
         let (route, cors) = match self.parse(request, &exchange) {
             Ok(request) => {
                 let cors = self.cors_headers(&request.head);
@@ -166,9 +166,11 @@ impl Layer {
         let mut response = match route {
             Ok(Route::S3(prepared)) if prepared.operation.is_copy() => {
                 let (s3, id, trail) = (s3.clone(), id.clone(), exchange.trail.clone());
+                let (layer, subject) = (self.clone(), subject.take());
                 // The result may follow the head of the response.
                 let work = Box::pin(async move {
                     let mut response = prepared.run(&s3).await?;
+                    layer.describe_error(subject, &mut response);
                     identify_error(&mut response, &id);
                     trail.note(|record| notes::result(record, &response));
                     Ok(response)
@@ -193,13 +195,18 @@ impl Layer {
             exchange.arrival.drain(&*env.clock).await;
         }
         response.headers_mut().extend(cors);
-        if is_error(&response) {
-            subject.describe(&mut response, &self.0.hosts, env.clock.wall_ms());
-        }
+        self.describe_error(subject, &mut response);
         complete(&mut response, &id);
         let trail = &exchange.trail;
         trail.note(|record| notes::result(record, &response));
         Ok(exchange.answer(response))
+    }
+
+    fn describe_error(&self, subject: Option<Subject>, response: &mut HttpResponse) {
+        if let Some(subject) = subject.filter(|_| is_error(response)) {
+            let now_ms = self.0.backend.env.clock.wall_ms();
+            subject.describe(response, &self.0.hosts, now_ms);
+        }
     }
 
     fn parse(&self, request: Request<Incoming>, exchange: &Exchange) -> S3Result<ParsedRequest> {
@@ -252,6 +259,7 @@ impl Layer {
                 } = request;
                 Box::pin(self.0.sts.serve(backend, head, body.boxed(), client, call)).await
             }
+            Some("v20180820") if head.headers.contains_key("x-amz-account-id") => refuse_control(),
             Some(bucket) if head.method == Method::OPTIONS => {
                 exchange.operation = Some("Preflight");
                 Box::pin(cors::preflight(backend, bucket, &head.headers)).await?
@@ -413,6 +421,17 @@ impl PreparedRequest {
         }
         response
     }
+}
+
+/// Answers a request to S3 Control with the code on which Terraform uses the S3 API instead.
+fn refuse_control() -> HttpResponse {
+    let body = "<ErrorResponse><Error><Code>MethodNotAllowed</Code><Message>S3 Control is not \
+                implemented. Use the S3 API</Message></Error></ErrorResponse>";
+    let mut response = HttpResponse::new(Bytes::from_static(body.as_bytes()).into());
+    *response.status_mut() = StatusCode::METHOD_NOT_ALLOWED;
+    let xml = HeaderValue::from_static("application/xml");
+    response.headers_mut().insert(CONTENT_TYPE, xml);
+    response
 }
 
 fn is_error(response: &HttpResponse) -> bool {

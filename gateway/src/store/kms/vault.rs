@@ -10,6 +10,7 @@ use std::time::Duration;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use enfilade_core::env::Env;
 use enfilade_crypto::DataKey;
 use enfilade_crypto::tls::http::HttpsClient;
 use http::{HeaderValue, Request, Response, StatusCode, Uri};
@@ -18,7 +19,6 @@ use parking_lot::{Mutex, RwLock};
 use prometheus::IntGauge;
 use serde::Deserialize;
 use serde_json::json;
-use tokio::time::Instant;
 
 use super::{KmsError, check_name};
 
@@ -69,7 +69,7 @@ pub(super) struct Vault {
 /// The causes for which the last request and the last renewal failed.
 #[derive(Default)]
 struct Faults {
-    request: Option<(String, Instant)>,
+    request: Option<(String, Duration)>,
     renewal: Option<String>,
 }
 
@@ -216,14 +216,13 @@ impl Vault {
             Err(cause) => (Err(cause), true),
         };
         if is_fault || outcome.is_ok() {
-            self.note(|faults| {
-                faults.request = outcome.as_ref().err().cloned().zip(Some(Instant::now()))
-            });
+            let now = Some(Env::real().clock.now());
+            self.note(|faults| faults.request = outcome.as_ref().err().cloned().zip(now));
         }
         outcome.map_err(|cause| failure(name, cause))
     }
 
-    /// Renews the token, which also shows whether Vault works. Returns the time until the next call.
+    /// Renews the token, which also shows whether Vault works. Returns the pause that follows.
     pub(super) async fn renew(&self) -> Duration {
         let outcome = self.post(self.renewal.clone(), &json!({})).await;
         let lease = outcome.as_ref().ok().and_then(|it| it.1.auth.as_ref());
@@ -244,7 +243,7 @@ impl Vault {
             faults.renewal = fault.map(|cause| format!("cannot renew the token: {cause}"));
             faults
                 .request
-                .take_if(|(_, at)| at.elapsed() > FAULT_AGE_MAX);
+                .take_if(|(_, at)| Env::real().clock.now() > *at + FAULT_AGE_MAX);
         });
         let third = lease
             .filter(|lease| !lease.is_zero())

@@ -113,7 +113,7 @@ impl Transaction<'_> {
 
     /// Refuses a new policy that cannot apply, or that an older process could not read.
     fn check_policy(&self, policy: &Policy, place: Place<'_>) -> Result<(), AdminError> {
-        let reviewed = policy.review(place, self.directory);
+        let reviewed = policy.admit(place, self.directory);
         reviewed.map_err(|error| AdminError::bad_request(format!("invalid policy: {error}")))?;
         match policy.needs_level_3() {
             true => self.require_level_3("an action, a resource or a key of this policy"),

@@ -150,7 +150,7 @@ async fn the_served_description_is_complete() {
 async fn the_described_permissions_are_enforced() {
     let [admin, _] = processes(Level::SECOND, AdminAccess::default());
     let nobody = add_user(&admin, "nobody", None).await;
-    let (peer, other) = (admin.transport.credentials(), starting());
+    let peer = admin.transport.credentials();
     let (mut unusual, mut for_peers) = (Vec::new(), Vec::new());
     for (method, path, operation) in operations() {
         let (line, action) = (line(&method, path), operation["x-action"].as_str());
@@ -174,6 +174,8 @@ async fn the_described_permissions_are_enforced() {
         {
             unusual.push(format!("{method} {path}"));
         }
+        // A new process, which has not counted the earlier refusals.
+        let other = starting();
         assert_eq!(
             send(&other, Some(&peer), &line, "").await.status,
             401,
@@ -189,7 +191,7 @@ async fn the_described_permissions_are_enforced() {
         "GET /directory, POST /explain, POST /nas/{name}/backup, POST /nas/{name}/changes, \
          POST /nas/{name}/detach, POST /objects/where, POST /plan/add, POST /plan/drain, \
          POST /plan/fail, POST /plan/remove, POST /plan/stop, GET /remotes, GET /remotes/{name}, \
-         POST /search, GET /token, POST /top/buckets, POST /top/users"
+         POST /search, GET /token, GET /token/join, POST /top/buckets, POST /top/users"
     );
     assert_eq!(
         for_peers.join(" "),
@@ -270,10 +272,15 @@ async fn the_responses_of_a_cluster_conform() {
         let response = as_root(&admin, &format!("GET {filled}?bucket=photos"), "").await;
         failed.extend((response.status != 200).then(|| format!("{path} {}", response.status)));
     }
-    // This process stores no master keys, and the only remote is a tier.
+    // This process stores no master keys, the only remote is a tier, and the level is below 3.
     assert_eq!(
         failed,
-        ["/keyring 503", "/kms/keys 503", "/remotes/{name} 404"]
+        [
+            "/keyring 503",
+            "/kms/keys 503",
+            "/remotes/{name} 404",
+            "/token/join 409"
+        ]
     );
     server.stop().await;
 }

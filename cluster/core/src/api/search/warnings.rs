@@ -52,6 +52,7 @@ fn of_clause(
         (Value::String(text), _) if matches!(test, Test::Like | Test::LikeIgnoringCase) => {
             of_pattern(name, text, test)
         }
+        (value, _) if clause.is_day => of_day(name, test, value),
         (value, Value::Timestamp(_)) => of_time(name, test, value),
         (Value::String(text), Value::Missing) if test == Test::Equal => {
             of_constant(field, name, text, tiers)
@@ -70,6 +71,24 @@ fn of_clause(
         )),
         _ => None,
     }
+}
+
+fn of_day(name: &str, test: Test, value: &Value<'_>) -> Option<String> {
+    let time = match value {
+        Value::String(text) if text.trim().len() >= "2026-01-31".len() => {
+            Timestamp::parse(text.trim())
+        }
+        Value::String(text) if test != Test::Equal => Timestamp::parse(text.trim()),
+        Value::Timestamp(time) => Some(*time),
+        _ => None,
+    };
+    let is_sound = time.is_some_and(|it| test != Test::Equal || it.start_of_day() == Some(it));
+    (!is_sound).then(|| {
+        format!(
+            "DATE({name}) is one day, and that value is not; write DATE({name}) = '2026-01-31', \
+             with the quotes, or DATE({name}) BETWEEN '2026-01-01' AND '2026-01-31'"
+        )
+    })
 }
 
 fn of_time(name: &str, test: Test, value: &Value<'_>) -> Option<String> {
@@ -180,6 +199,10 @@ mod tests {
             '2026-12-28' >= modified => DATE(modified) <=
             exif.taken BETWEEN '2026-12-01' AND '2026-12-28' => DATE(exif.taken) <= '2026-12-28'
             modified = 'today' => DATE(UTCNOW())
+            DATE(modified) = 2026-12-28 => with the quotes
+            DATE(modified) = '2026-12' => BETWEEN
+            DATE(modified) = '2026-12-28T12:00Z' => is one day
+            DATE(modified) >= '2026-12-28T12:00Z' OR DATE(modified) = DATE(UTCNOW()) =>
             key NOT LIKE '*.jpg' => '%.jpg'
             key ILIKE 'a?.jpg' => 'a_.jpg'
             key = '*.jpg' => key LIKE '%.jpg'

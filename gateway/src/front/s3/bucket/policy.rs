@@ -82,7 +82,7 @@ pub(crate) async fn put(
     // The block may have been set, or a user added, a moment ago.
     backend.root().await?;
     let directory = backend.identities.directory(&backend.view.documents());
-    let reviewed = (parsed.policy).review(Place::Bucket(&bucket.name), &directory);
+    let reviewed = (parsed.policy).admit(Place::Bucket(&bucket.name), &directory);
     reviewed.map_err(|error| malformed(error.to_string()))?;
     if !backend.is_level_3() && parsed.policy.needs_level_3() {
         return Err(malformed(NEEDS_LEVEL_3.to_owned()));
