@@ -8,6 +8,7 @@ pub(crate) mod support;
 pub(crate) mod top;
 pub(crate) mod upgrade;
 
+use std::io::{IsTerminal as _, stderr};
 use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::{Result, ensure};
@@ -153,7 +154,12 @@ async fn join_token(args: &JoinTokenArgs) -> Result<()> {
         uses: args.uses,
     };
     let issued: IssuedJoinToken = client.post("token/join", &request).await?;
-    print(&args.admin, &issued, || format!("{}\n", issued.token))
+    print(&args.admin, &issued, || {
+        if let Some(id) = issued.id.as_ref().filter(|_| stderr().is_terminal()) {
+            eprintln!("`enfilade cluster token revoke {id}` revokes this token");
+        }
+        format!("{}\n", issued.token)
+    })
 }
 
 #[expect(clippy::ptr_arg, reason = "it renders the type of the response")]

@@ -1,9 +1,12 @@
 //! `enfilade cluster create`: makes this host the first enclosure of a new cluster.
 
+use std::time::Duration;
+
 use anyhow::{Result, ensure};
 use clap::Args;
 use enfilade_admin::client::AdminClient;
-use enfilade_admin::join::token::{JoinToken, VALID_SECONDS_DEFAULT};
+use enfilade_admin::join::token::JoinToken;
+use enfilade_admin::model::join::IssuedJoinToken;
 use enfilade_admin::model::{BootstrapRequest, InitialReplica};
 use enfilade_core::env::Env;
 use enfilade_crypto::tls::peer::Mode;
@@ -15,6 +18,10 @@ use super::address;
 use super::host::{Host, HostArgs, Membership};
 use crate::role::init::VOLUME_TARGET;
 use crate::role::meta::OPEN_VOLUMES;
+
+/// The cluster's view can lag behind the node's start.
+const ISSUE_RETRIES: u32 = 10;
+const ISSUE_PAUSE: Duration = Duration::from_millis(300);
 
 /// Flags of `cluster create`.
 #[derive(Debug, Clone, Args)]
@@ -61,19 +68,39 @@ pub(crate) async fn run(args: CreateArgs) -> Result<()> {
         open_volumes: OPEN_VOLUMES,
         replicas: replicas.collect(),
     };
-    let advice = async |_: &AdminClient, _| {
-        let [_, _, admin] = config.addresses()?;
-        let expires_ms = env.clock.wall_ms() + VALID_SECONDS_DEFAULT * 1000;
-        let token = JoinToken::issue(&config.read_token()?, admin, expires_ms)?;
-        Ok(format!(
+    host.start(&config, Some(birth), async |client, _| {
+        Ok(advice(client).await)
+    })
+    .await
+}
+
+/// Says how to add the other hosts. A failure to issue their token must not stop the node.
+async fn advice(client: &AdminClient) -> String {
+    let mut issued = issue(client).await;
+    for _ in 0..ISSUE_RETRIES {
+        if issued.is_err() {
+            tokio::time::sleep(ISSUE_PAUSE).await;
+            issued = issue(client).await;
+        }
+    }
+    match issued {
+        Ok(token) => format!(
             "\nRun this on every other enclosure, in cabling order, before {}:\n\n  \
              enfilade join {} --drives '/mnt/nvme*'\n\n\
              Keep the token secret. `enfilade cluster token join` prints a new one.\n",
             token.expiry(),
             token.text()
-        ))
-    };
-    host.start(&config, Some(birth), advice).await
+        ),
+        Err(error) => {
+            format!("\ncannot issue a join token: {error:#}; run `enfilade cluster token join`\n")
+        }
+    }
+}
+
+/// Asks the cluster for the token, so that it can be listed and revoked.
+async fn issue(client: &AdminClient) -> Result<JoinToken> {
+    let issued: IssuedJoinToken = client.post("token/join", &serde_json::json!({})).await?;
+    issued.token.parse()
 }
 
 /// A new token, or the one of the interrupted command.

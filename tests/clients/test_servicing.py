@@ -279,6 +279,10 @@ def test_a_join_token_is_listed_used_up_and_revoked(enclosure):
         return ("join", token["token"], *flags.split())
 
     with enclosure.create(3):
+        # The token that `cluster create` prints.
+        wait_for(lambda: enclosure.json("cluster", "token", "list"))
+        (first,) = enclosure.json("cluster", "token", "list")
+        enclosure.json("cluster", "token", "revoke", first["id"])
         once, other = (enclosure.json("cluster", "token", "join", "--uses", n) for n in "12")
         # A command that fails a check can be repeated.
         assert "does not exist" in enclosure.attempt(*join(once, 1), "--after", "9").stderr
