@@ -40,6 +40,9 @@ pub(crate) async fn and_shrinkage_and_repair(flags: &[&str]) {
     settle(&cluster).await;
 
     // A plan says what would be moved, and moves nothing.
+    cluster.admin(&["rebalance", "cancel"]).await.unwrap();
+    // The periodic planner may have started to rebalance the last writes.
+    eventually(|| async { moves(&cluster).await["under_way"] == serde_json::json!([]) }).await;
     let total = |moves: &Value| moves["moved_bytes_total"].as_u64().unwrap();
     let before = total(&moves(&cluster).await);
     let plan = cluster
@@ -62,10 +65,6 @@ pub(crate) async fn and_shrinkage_and_repair(flags: &[&str]) {
     assert_eq!(status["durability"]["nines"], 1.96, "{status}");
 
     // Grows: the new enclosure gets its share, once it may, and then nothing moves any more.
-    cluster.admin(&["rebalance", "cancel"]).await.unwrap();
-    // The periodic planner may have started to rebalance the last writes.
-    eventually(|| async { moves(&cluster).await["under_way"] == serde_json::json!([]) }).await;
-    let before = total(&moves(&cluster).await);
     cluster
         .admin(&["enclosure", "add", "--drives", "4"])
         .await
