@@ -63,7 +63,9 @@ async fn a_bucket_is_created_with_its_tags() {
     let body = "<CreateBucketConfiguration><Tags><Tag><Key>a</Key><Value>b</Value></Tag></Tags>\
                 </CreateBucketConfiguration>";
     client.put("/bucket", body).await.expect(200);
-    let tags = client.get("/bucket?tagging").await;
+    let tags = client
+        .send(call("GET", "/bucket").query("tagging", ""))
+        .await;
     assert_eq!(
         [tags.elements("Key"), tags.elements("Value")],
         [["a"], ["b"]]
