@@ -366,7 +366,7 @@ impl StorageNode {
             Some(shard) => engine.knows(&shard),
             None => {
                 self.volumes.check_member(&request.at).await?;
-                Completeness::All
+                engine.knows_without_log(key)
             }
         };
         Ok(InventoryPage { blobs, more, knows })

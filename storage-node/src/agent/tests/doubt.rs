@@ -143,3 +143,21 @@ async fn damaged_members_and_one_in_doubt_do_not_wait_for_each_other() {
     }
     ward.stop().await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_member_that_started_without_its_log_vouches_for_no_other() {
+    let mut ward = Ward::new().await;
+    ward.doubt(2).await;
+    for number in 1..=NODES {
+        ward.nodes.remove(EnclosureId::new(number));
+    }
+    // Only this member responds. It has parity, so it would know every blob if it were complete.
+    let station = &ward.stations[&4];
+    station.agent.context.stop.cancel();
+    station.drive.take_away(&ward.key(3).file());
+    ward.restart(3).await;
+    assert!(ward.engine(3).shard_stats(ward.key(3)).is_none());
+    tokio::time::sleep(ward.engine(2).host().settings.presence_interval * 5).await;
+    assert_eq!(ward.knows(2), Completeness::InDoubt);
+    ward.stop().await;
+}

@@ -200,10 +200,24 @@ impl Engine {
             Completeness::Part
         } else if !shard.doubtful {
             Completeness::All
-        } else if lock(&self.suspects.narrowed).contains(&shard.key) {
-            Completeness::Referenced
         } else {
-            Completeness::InDoubt
+            self.knows_in_doubt(shard.key)
+        }
+    }
+
+    /// Like [`Self::knows`], for a shard that has no log: it may have lost one.
+    pub(crate) fn knows_without_log(&self, key: ShardKey) -> Completeness {
+        let is_suspect = lock(&self.suspects.shards).contains(&key);
+        match is_suspect {
+            true => self.knows_in_doubt(key),
+            false => Completeness::All,
+        }
+    }
+
+    fn knows_in_doubt(&self, key: ShardKey) -> Completeness {
+        match lock(&self.suspects.narrowed).contains(&key) {
+            true => Completeness::Referenced,
+            false => Completeness::InDoubt,
         }
     }
 
