@@ -39,11 +39,27 @@ pub async fn node(
     process::serve(config, Some(drives), false, stop).await
 }
 
+/// Replaces the metadata of a stopped node by the changes that it has saved on some drives.
+///
+/// # Errors
+/// When the command would fail.
+pub async fn roll_forward(config: &NodeConfig, drives: &[std::path::PathBuf]) -> Result<()> {
+    let (cluster, from) = (
+        config.read_token()?.cluster,
+        restore::Saved::Changes(None, u64::MAX),
+    );
+    restore::node((from, drives), config, Some(cluster))
+        .await
+        .map(drop)
+}
+
 /// Replaces the metadata of a stopped node by a backup.
 ///
 /// # Errors
 /// When the command would fail.
 pub async fn restore(backup: &Path, config: &NodeConfig) -> Result<()> {
     let cluster = config.read_token()?.cluster;
-    restore::node(backup, config, Some(cluster)).await.map(drop)
+    restore::node((restore::Saved::Full(backup), &[]), config, Some(cluster))
+        .await
+        .map(drop)
 }

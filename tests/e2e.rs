@@ -63,6 +63,8 @@ mod restore;
 mod rot;
 #[path = "e2e/rules.rs"]
 mod rules;
+#[path = "e2e/saved_changes.rs"]
+mod saved_changes;
 #[path = "e2e/splits.rs"]
 mod splits;
 #[path = "e2e/starts.rs"]

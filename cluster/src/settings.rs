@@ -69,7 +69,7 @@ pub struct RaftSettings {
     pub keep_entries: u64,
     /// Log size that triggers an early snapshot, in bytes.
     pub snapshot_bytes: u64,
-    /// Per-group cache of recent log entries, in bytes.
+    /// Per-process cache of recent log entries, in bytes.
     pub cache_bytes: usize,
     /// Per-process limit on the bytes of client proposals in flight (PROTOCOLS 16).
     pub proposals: usize,
@@ -127,8 +127,7 @@ pub struct KeeperSettings {
     pub splits: Duration,
     /// Partition size in bytes that triggers an automatic split; 0 disables it.
     pub split_size: u64,
-    /// Sustained commands per second that trigger an automatic split, while there are fewer
-    /// partitions than processes to lead them; 0 disables it.
+    /// Sustained commands per second that trigger an automatic split; 0 disables it.
     pub split_load: u64,
 }
 
@@ -172,7 +171,7 @@ impl Default for RaftSettings {
             snapshot_entries: 100_000,
             keep_entries: 20_000,
             snapshot_bytes: 256 << 20,
-            cache_bytes: 8 << 20,
+            cache_bytes: 16 << 20,
             // About a thousand commands with inline data.
             proposals: 16 << 20,
         }
@@ -197,7 +196,8 @@ impl Default for KeeperSettings {
             drive_out: Duration::from_secs(600),
             plans: Duration::from_secs(5),
             evenings: Duration::from_secs(120),
-            moves_at_once: 256,
+            // Up to this many drives, only `moves_per_drive` binds. Every view lists the intents.
+            moves_at_once: 4096,
             moves_per_drive: 2,
             garbage_grace: Duration::from_millis(GARBAGE_GRACE_MS),
             retired: Duration::from_secs(300),

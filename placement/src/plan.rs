@@ -187,6 +187,23 @@ pub struct Plan {
 /// large table need not be in memory at once. A million volumes on 24,000 drives take a few seconds
 /// and less than 512 MiB.
 pub fn plan<V: Borrow<Volume>>(input: &Input<'_>, volumes: impl IntoIterator<Item = V>) -> Plan {
+    plan_for(Aim::LeastMovement, input, volumes)
+}
+
+/// What a plan that rebuilds shards aims at.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Aim {
+    /// Lost shards go where the balance needs them, which may be one new enclosure.
+    LeastMovement,
+    /// Lost shards are divided evenly among the drives, and balance is left to the next plan.
+    QuickRepair,
+}
+
+fn plan_for<V: Borrow<Volume>>(
+    aim: Aim,
+    input: &Input<'_>,
+    volumes: impl IntoIterator<Item = V>,
+) -> Plan {
     let sites = Sites::new(input);
     let table = Table::new(&sites, volumes);
     let (used, vacant) = table.used(&sites);
@@ -194,14 +211,11 @@ pub fn plan<V: Borrow<Volume>>(input: &Input<'_>, volumes: impl IntoIterator<Ite
     let before = Snapshot::of(&sites, &table, &used, true);
 
     let mut state = State::new(&sites, &goal, table, used.clone());
-    let undone = passes::must_go(&mut state);
-    passes::spread(&mut state);
-    passes::even(&mut state, input.seed);
-    let mut bound_bytes = bound::least(case(&state, &used), None);
-    if state.moved() > bound_bytes || !state.uneven().is_empty() || !state.crowded().is_empty() {
-        let prices = finish::finish(&mut state, input.seed);
-        bound_bytes = narrow(&mut state, &used, &prices, input.seed);
-    }
+    let undone = passes::must_go(&mut state, aim == Aim::QuickRepair);
+    let bound_bytes = match aim == Aim::QuickRepair && undone.rebuilt > 0 {
+        true => state.moved(),
+        false => balance(&mut state, &used, input.seed),
+    };
 
     let unmet_bytes = state.unmet();
     let State {
@@ -216,6 +230,7 @@ pub fn plan<V: Borrow<Volume>>(input: &Input<'_>, volumes: impl IntoIterator<Ite
     let Backlog {
         unplaced,
         unreadable,
+        ..
     } = undone;
     let summary = Summary {
         moved_bytes: bytes(false),
@@ -234,6 +249,18 @@ pub fn plan<V: Borrow<Volume>>(input: &Input<'_>, volumes: impl IntoIterator<Ite
         moves,
         summary,
     }
+}
+
+/// Adds the moves for spread and balance. Returns the lower bound.
+fn balance(state: &mut State<'_>, before: &[u64], seed: u64) -> u64 {
+    passes::spread(state);
+    passes::even(state, seed);
+    let bound = bound::least(case(state, before), None);
+    if state.moved() <= bound && state.uneven().is_empty() && state.crowded().is_empty() {
+        return bound;
+    }
+    let prices = finish::finish(state, seed);
+    narrow(state, before, &prices, seed)
 }
 
 /// Narrows the gap by shrinking the plan and tightening its lower bound. Returns the bound.

@@ -1,6 +1,8 @@
 //! The state of scheduled backups, for metrics and `status`.
 
+pub mod changes;
 pub mod metrics;
+pub mod mirror;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -40,6 +42,12 @@ pub struct Report {
     /// The same in milliseconds.
     #[serde(default)]
     pub newest_ms: Option<u64>,
+    /// Whether full backups are rare for their size, so that a restore relies on saved changes.
+    #[serde(default)]
+    pub rolls_forward: bool,
+    /// The saved changes of the enclosure's replicas.
+    #[serde(default)]
+    pub changes: Option<changes::Changes>,
 }
 
 /// The body of `POST /admin/v1/backups`. It holds an age, so that clocks need not agree.
@@ -62,6 +70,12 @@ pub struct Summary {
     pub enclosures: Vec<u32>,
     /// The number of enclosures that take backups.
     pub wanted: usize,
+    /// The age of the state that `meta restore --latest` would restore; `null` if there is none.
+    pub changes_age_seconds: Option<u64>,
+    /// Whether a replica has failed to save its changes for ten minutes.
+    pub changes_overdue: bool,
+    /// Whether the backup tier is more than ten minutes behind.
+    pub tier_overdue: bool,
 }
 
 pub fn publish(report: Report) {
@@ -80,11 +94,16 @@ pub fn withdraw(enclosure: EnclosureId) {
     let _ = metrics::TIMESTAMP.remove_label_values(&[&label]);
     let _ = metrics::INTERVAL.remove_label_values(&[&label]);
     REPORTS.lock().remove(&enclosure.get());
+    changes::withdraw(enclosure);
 }
 
 /// The reports of the enclosures of this process.
 pub(crate) fn local_reports() -> Vec<Report> {
-    REPORTS.lock().values().copied().collect()
+    let complete = |report: &Report| Report {
+        changes: changes::local(EnclosureId::new(report.enclosure)),
+        ..*report
+    };
+    REPORTS.lock().values().map(complete).collect()
 }
 
 /// The time, in milliseconds of Unix time, since which a backup must have begun.
@@ -108,6 +127,10 @@ pub(crate) fn request_locally(request: Request) -> Option<u64> {
 
 /// Passes a request to the enclosures that take backups. Returns the age of the newest backup.
 pub(crate) async fn request(view: &RootView, transport: &Transport, ask: Request) -> Option<u64> {
+    let reports = reports(view, transport).await;
+    if reports.iter().flatten().any(|one| one.rolls_forward) {
+        return changes::of_cluster(view, transport).await?.age_ms;
+    }
     let one = async |id: EnclosureId| {
         if REPORTS.lock().contains_key(&id.get()) {
             return request_locally(ask);
@@ -121,21 +144,38 @@ pub(crate) async fn request(view: &RootView, transport: &Transport, ask: Request
     ages.into_iter().flatten().min()
 }
 
-/// Collects reports from the enclosures that take backups; `None` if none responds.
+async fn report_of(view: &RootView, transport: &Transport, id: EnclosureId) -> Option<Report> {
+    let local = REPORTS.lock().get(&id.get()).copied();
+    if local.is_some() {
+        return local;
+    }
+    let address = &view.topology.enclosures.get(&id)?.admin_address;
+    let client = AdminClient::peer(address, transport, false).ok()?;
+    let asked = tokio::time::timeout(REPORT_TIMEOUT, client.get::<Vec<Report>>("backups"));
+    let mut reports = asked.await.ok()?.ok()?.into_iter();
+    reports.find(|report| report.enclosure == id.get())
+}
+
+/// The reports of the enclosures that take backups.
+async fn reports(view: &RootView, transport: &Transport) -> Vec<Option<Report>> {
+    let asked = chosen(view)
+        .into_iter()
+        .map(|id| report_of(view, transport, id));
+    futures::future::join_all(asked).await
+}
+
+/// The state of the backups; `None` if no enclosure that takes them responds.
 pub(crate) async fn summary(view: &RootView, transport: &Transport) -> Option<Summary> {
-    let ask = async |id: EnclosureId| {
-        let local = REPORTS.lock().get(&id.get()).copied();
-        if local.is_some() {
-            return local;
-        }
-        let address = &view.topology.enclosures.get(&id)?.admin_address;
-        let client = AdminClient::peer(address, transport, false).ok()?;
-        let asked = tokio::time::timeout(REPORT_TIMEOUT, client.get::<Vec<Report>>("backups"));
-        let mut reports = asked.await.ok()?.ok()?.into_iter();
-        reports.find(|report| report.enclosure == id.get())
-    };
-    let answers = futures::future::join_all(chosen(view).into_iter().map(&ask)).await;
-    summarize(&answers, Env::real().clock.wall_ms() / 1000)
+    let (answers, changes) = tokio::join!(
+        reports(view, transport),
+        changes::of_cluster(view, transport)
+    );
+    Some(Summary {
+        changes_age_seconds: changes.and_then(|one| Some(one.age_ms? / 1000)),
+        changes_overdue: changes.is_some_and(|one| one.overdue),
+        tier_overdue: changes.is_some_and(|one| one.tier_overdue),
+        ..summarize(&answers, Env::real().clock.wall_ms() / 1000)?
+    })
 }
 
 fn summarize(answers: &[Option<Report>], now: u64) -> Option<Summary> {
@@ -148,10 +188,24 @@ fn summarize(answers: &[Option<Report>], now: u64) -> Option<Summary> {
         age_seconds: newest.map(|time| now.saturating_sub(time)),
         enclosures: holders.map(|report| report.enclosure).collect(),
         wanted: answers.len(),
+        ..Summary::default()
     })
 }
 
 impl Summary {
+    /// The warnings about backups, saved changes and the backup tier.
+    pub(crate) fn warnings(&self) -> impl Iterator<Item = String> + use<> {
+        let changes = "a metadata replica cannot save its changes: check the free space of the \
+                       drives and the logs of the nodes";
+        let tier = "the backup tier is more than 10 min behind: see `enfilade tier list` and the \
+                    logs of the nodes";
+        let others = [(self.changes_overdue, changes), (self.tier_overdue, tier)];
+        let others = others.into_iter().filter(|(is_due, _)| *is_due);
+        self.warning()
+            .into_iter()
+            .chain(others.map(|(_, text)| text.to_owned()))
+    }
+
     /// A warning when the newest backup is more than three intervals old.
     pub fn warning(&self) -> Option<String> {
         let overdue = self.interval_seconds?.saturating_mul(3);
@@ -174,9 +228,11 @@ impl fmt::Display for Summary {
             None => write!(f, "none yet")?,
         }
         match self.interval_seconds.map(duration) {
-            Some(interval) => write!(f, "; taken every {interval}"),
-            None => write!(f, "; the schedule is off or paused"),
+            Some(interval) => write!(f, "; taken every {interval}")?,
+            None => write!(f, "; the schedule is off or paused")?,
         }
+        let changes = self.changes_age_seconds.map(duration);
+        changes.map_or(Ok(()), |age| write!(f, "; changes saved {age} ago"))
     }
 }
 
@@ -218,6 +274,8 @@ mod tests {
                 interval_seconds: Some(600),
                 newest_time,
                 newest_ms: None,
+                rolls_forward: false,
+                changes: None,
             })
         };
         assert_eq!(summarize(&[None, None], 1000), None);

@@ -14,7 +14,7 @@ use crate::api::remotes;
 use crate::api::routes::Admin;
 use crate::backups;
 use crate::hardware::{self, Inventory};
-use crate::status::gather::{Volumes, gather};
+use crate::status::gather::{FEW_VOLUMES, Volumes, gather};
 use crate::status::{self, Facts};
 use crate::status::{metrics, ports};
 use crate::{api, model, quotas};
@@ -79,10 +79,17 @@ impl Admin {
     /// The status of the cluster, as far as this process can find out in bounded time.
     pub async fn status(&self) -> model::Status {
         let known = self.monitor.view();
-        let (facts, backups) = tokio::join!(
-            self.facts_with(Volumes::Sums, Sources::Processes),
-            backups::summary(&known, &self.transport),
-        );
+        let mut outdated = None;
+        let facts = async {
+            let facts = self.facts_with(Volumes::SumsIfFew, Sources::Processes);
+            let mut facts = facts.await?;
+            if facts.view.sealed_volumes > FEW_VOLUMES {
+                let (metadata, processes) = (self.metadata()?, self.processes());
+                outdated = self.census.fill(metadata, &processes, &mut facts).await?;
+            }
+            anyhow::Ok(facts)
+        };
+        let (facts, backups) = tokio::join!(facts, backups::summary(&known, &self.transport),);
         let mut status = match &facts {
             Ok(facts) => status::build(facts, &self.processes()),
             Err(error) => {
@@ -95,8 +102,8 @@ impl Admin {
                 status
             }
         };
-        let overdue = backups.as_ref().and_then(backups::Summary::warning);
-        status.warnings.extend(overdue);
+        let overdue = backups.iter().flat_map(backups::Summary::warnings);
+        status.warnings.extend(overdue.chain(outdated));
         let keyring = self.custodian.get().map(|keys| keys.warnings());
         status.warnings.extend(keyring.unwrap_or_default());
         if let Ok(documents) = self.documents() {

@@ -12,7 +12,7 @@ use enfilade_gateway::settings::ViewSettings;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
-use crate::api::hardware::predicted;
+use crate::api::hardware::{merges, predicted};
 use crate::api::metadata::restore_check;
 use crate::api::routes::Admin;
 use crate::model::Status;
@@ -57,6 +57,7 @@ impl Monitor {
         workers.spawn("admin_status", worker(on, export));
         workers.spawn("devices", worker(on, hardware::local::follow));
         workers.spawn("predicted_drains", worker(on, predicted::run));
+        workers.spawn("volume_merges", worker(on, merges::run));
         workers.spawn("events", worker(on, events::follow));
         Self {
             env,

@@ -2,6 +2,7 @@
 //! Anything not known to be working makes the cluster unhealthy (promise P10).
 
 pub(super) mod blocked;
+pub(crate) mod census;
 pub(super) mod classes;
 pub(super) mod drives;
 pub mod durability;
@@ -209,6 +210,8 @@ pub(crate) fn recovery(view: &RootView) -> model::recovery::Recovery {
         drives,
         drives_told: found.told as usize,
         kept_seconds,
+        loading: view.partitions.is_empty(),
+        awaited: Vec::new(),
     }
 }
 

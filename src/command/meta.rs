@@ -176,15 +176,20 @@ fn list(args: &ListArgs) -> Result<()> {
     if args.json {
         return say(&format!("{}\n", serde_json::to_string_pretty(&listed)?));
     }
+    let changes = backups::newest_changes(cluster, (None, &drives), u64::MAX)?;
+    let changes = changes.map_or_else(String::new, |root| {
+        let age = duration(now_ms.saturating_sub(root.saved_ms) / 1000);
+        format!("changes were saved until {age} ago; `enfilade meta restore --latest` uses them\n")
+    });
     if listed.is_empty() {
-        return say("no backups found on the drives\n");
+        return say(&format!("no backups found on the drives\n{changes}"));
     }
     let mut rows = vec![["AGE", "SIZE", "FOLDER"].map(str::to_owned).to_vec()];
     for one in listed {
         let size = ByteSize::bytes(one.contents.bytes).to_string();
         rows.push(vec![duration(one.age_seconds), size, one.folder]);
     }
-    say(&render::table(&rows))
+    say(&(render::table(&rows) + &changes))
 }
 
 fn verify(args: &VerifyArgs) -> Result<()> {

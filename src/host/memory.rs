@@ -16,9 +16,6 @@ use crate::limits::Limits;
 /// Code, tables, idle threads and allocator overhead, measured on an idle process.
 const PROGRAM: u64 = 48 << 20;
 
-/// Raft groups per process before any split: the root group and one partition.
-const GROUPS: u64 = 2;
-
 /// A batch of log entries being written, and RocksDB's copy of it.
 const LOG_BATCHES: u64 = 2 * (8 << 20);
 
@@ -68,7 +65,8 @@ pub struct Sum {
     /// The memory that the default budgets are shares of.
     available_memory: u64,
     memory: u64,
-    /// The memory bound without the `gateway` role; must stay under 1 GiB with 24 drives (P9).
+    /// The memory bound without the `gateway` role; under 1 GiB with 24 drives and that much
+    /// `memory` (P9).
     node_memory: u64,
     memory_parts: Vec<Part>,
     files: u64,
@@ -107,7 +105,6 @@ fn part(name: &'static str, amount: u64, from: impl Into<String>) -> Part {
 
 fn node_parts(limits: &Limits, drives: u64) -> Vec<Part> {
     let Limits { meta, node, .. } = limits;
-    let recent = meta.raft.cache_bytes as u64 * GROUPS;
     let compacting = u64::from(node.compact_drives).min(drives);
     vec![
         part("program and threads", PROGRAM, "measured"),
@@ -118,8 +115,8 @@ fn node_parts(limits: &Limits, drives: u64) -> Vec<Part> {
         ),
         part(
             "metadata: recent log entries",
-            recent,
-            format!("meta_log_cache x {GROUPS} groups"),
+            meta.raft.cache_bytes as u64,
+            "meta_log_cache",
         ),
         part(
             "metadata: commands under way",
@@ -300,11 +297,16 @@ mod tests {
 
     /// P9.
     #[test]
-    fn the_memory_of_the_machine_raises_the_gateway_but_keeps_a_node_under_1_gib() {
+    fn a_node_takes_1_gib_and_a_tenth_of_further_memory_and_a_child_no_more_than_1_gib() {
         for gib in [3, 4, 16, 256, 4096] {
-            let limits = Limits::within(&LimitOverrides::default(), Deployment::Alone, gib << 30);
-            let sum = sum(&limits.unwrap(), 24, 512);
-            assert!(sum.node_memory < 1 << 30, "{}", sum.text());
+            let of = |deployment| {
+                let limits = Limits::within(&LimitOverrides::default(), deployment, gib << 30);
+                sum(&limits.unwrap(), 24, 512)
+            };
+            let (sum, child) = (of(Deployment::Alone), of(Deployment::Child));
+            assert!(child.node_memory < 1 << 30, "{}", child.text());
+            let bound = (1 << 30) + ((gib - 1) << 30) / 10;
+            assert!(sum.node_memory < bound, "{}", sum.text());
             assert!(sum.memory < gib << 30, "{}", sum.text());
             assert!(sum.memory > super::sum(&Limits::default(), 24, 512).memory);
         }
@@ -322,7 +324,7 @@ mod tests {
         more.path.write_budget += 1 << 20;
         more.node.open_logs += 1;
         let after = sum(&more, 24, 512);
-        assert_eq!(after.memory - before.memory, 7 << 20);
+        assert_eq!(after.memory - before.memory, 6 << 20);
         assert_eq!(after.files - before.files, 48);
     }
 

@@ -398,7 +398,15 @@ impl NodeConfig {
     /// # Errors
     /// When a setting is unknown or invalid.
     pub fn limits(&self) -> Result<Limits> {
-        let limits = Limits::new(&self.limits, Deployment::Alone)?;
+        self.limits_as(Deployment::Alone)
+    }
+
+    /// Like [`Self::limits`], for a process of another form.
+    ///
+    /// # Errors
+    /// When a setting is unknown or invalid.
+    pub fn limits_as(&self, deployment: Deployment) -> Result<Limits> {
+        let limits = Limits::new(&self.limits, deployment)?;
         let Some(meta) = &self.meta else {
             return Ok(limits);
         };

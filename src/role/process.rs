@@ -43,7 +43,7 @@ use enfilade_admin::keyring::Custodian;
 use enfilade_admin::model::directory::ProcessRole;
 use enfilade_admin::server::{AdminServer, bind};
 use enfilade_host::credentials::RootCredentials;
-use enfilade_host::limits::Limits;
+use enfilade_host::limits::{Deployment, Limits};
 use enfilade_host::lock::FolderLock;
 use enfilade_host::settings::NodeConfig;
 use enfilade_host::signals::{StopReason, StopSignals};
@@ -210,6 +210,7 @@ struct Process {
     peers: Arc<Peers>,
     node: Option<Node>,
     backups: Option<Scheduler>,
+    loader: Option<backups::Loader>,
     shard_socket: Option<Listener>,
     s3_socket: Option<Listener>,
     s3: Option<S3Server>,
@@ -222,7 +223,7 @@ impl Process {
     /// Locks the folder, binds the ports, and starts the components that need no cluster.
     async fn start(config: NodeConfig, supervised: bool) -> Result<Self> {
         let env = Env::real();
-        let limits = config.limits()?;
+        let limits = limits_of(&config, supervised)?;
         limits.apply_to_process();
         let token = config.read_token()?;
         let file = config.credentials_file.clone().unwrap_or_default();
@@ -241,7 +242,7 @@ impl Process {
         let (identity, peers) =
             adopt_incarnation(&config, identity, &transport, supervised).await?;
         let admin_socket = take("the admin API", Some(config.admin.listen)).await?;
-        let meta_socket = take("metadata", config.meta.as_ref().map(|m| m.listen)).await?;
+        let mut meta_socket = take("metadata", config.meta.as_ref().map(|m| m.listen)).await?;
         let shard_socket = take("fragments", config.node.as_ref().map(|n| n.listen)).await?;
         let s3_socket = take("S3", config.gateway.as_ref().map(|g| g.listen)).await?;
 
@@ -255,7 +256,6 @@ impl Process {
         let keys = KeyService::start(config.kms.clone(), &admin, &env)?;
         // These cannot fail: each is the only `set`.
         let _ = admin.enclosures.set(Arc::new(NoEnclosures));
-        let mut meta_socket = meta_socket;
         let parts = (&config, &limits);
         let meta = start_meta(parts, &identity, &peers, &env, &mut meta_socket).await?;
         let metadata = match &meta {
@@ -287,6 +287,7 @@ impl Process {
             peers,
             node: None,
             backups: None,
+            loader: None,
             shard_socket,
             s3_socket,
             s3: None,
@@ -323,6 +324,9 @@ impl Process {
             self.custodian.add_enclosure(id, self.config.folder.clone());
             self.workers.push(self.admin.follow_transport(Some(id)));
             self.start_node(id, drives).await?;
+            let nodes = Vec::from_iter(self.node.as_ref().map(|node| Arc::clone(node.service())));
+            self.loader =
+                (self.meta.as_ref()).map(|meta| backups::start_loader(meta.service(), nodes));
         } else {
             self.workers.push(self.admin.follow_transport(None));
         }
@@ -440,7 +444,17 @@ impl Process {
         nodes.follow(node.view(), &self.admin.transport, Some(&node));
         let _ = self.admin.nodes.set(nodes);
         self.admin.local.add(node.service());
-        self.backups = Some(Scheduler::start(&node, &self.metadata, self.config.backup));
+        let replicas = self.meta.as_ref().map(|meta| backups::Replicas {
+            admin: Arc::clone(&self.admin),
+            service: meta.service().clone(),
+            is_shared: false,
+        });
+        self.backups = Some(Scheduler::start(
+            &node,
+            &self.metadata,
+            self.config.backup,
+            replicas,
+        ));
         self.node = Some(node);
         Ok(())
     }
@@ -547,7 +561,7 @@ impl Process {
         if let Some(s3) = self.s3 {
             s3.stop().await;
         }
-        drop(self.workers);
+        drop((self.workers, self.loader));
         if let Some(backups) = self.backups {
             backups.stop().await;
         }
@@ -561,6 +575,13 @@ impl Process {
             admin.stop().await;
         }
     }
+}
+
+fn limits_of(config: &NodeConfig, supervised: bool) -> Result<Limits> {
+    config.limits_as(match supervised {
+        true => Deployment::Child,
+        false => Deployment::Alone,
+    })
 }
 
 /// The newest incarnation that a metadata service reports, if it is newer than the local one.

@@ -2,12 +2,12 @@
 
 use std::path::Path;
 use std::path::PathBuf;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use enfilade_cli::commands::say;
 use enfilade_cli::metadata::recovery::RestoreStep;
-use enfilade_cluster::backup::{self, Restored, Target};
+use enfilade_cluster::backup::{self, Restored, SavedRoot, Target};
 use enfilade_core::client::remote;
 use enfilade_core::env::Env;
 use enfilade_host::files;
@@ -18,7 +18,7 @@ use enfilade_placement::{ClusterId, EnclosureId, Incarnation};
 
 use crate::deploy::owner::Owner;
 use crate::role::identity::Identity;
-use crate::role::{incarnation, meta};
+use crate::role::{backups, incarnation, meta};
 use crate::up;
 
 /// A metadata service that does not respond within this time counts as stopped.
@@ -31,8 +31,18 @@ pub(crate) struct RestoreArgs {
     #[command(subcommand)]
     pub(crate) step: Option<RestoreStep>,
     /// Directory of the backup.
-    #[arg(required = true)]
+    #[arg(required_unless_present = "latest")]
     pub(crate) folder: Option<PathBuf>,
+    /// Rolls forward to the last saved change: those on the drives, or those that FOLDER holds on
+    /// the nodes. The nodes load the partitions when they start.
+    #[arg(long)]
+    pub(crate) latest: bool,
+    /// Leaves out the changes saved after this UTC time, such as 2026-01-31T14:05:00Z.
+    #[arg(long, value_name = "TIME", requires = "latest", value_parser = humantime::parse_rfc3339_weak)]
+    pub(crate) until: Option<SystemTime>,
+    /// Lets the nodes that have FOLDER load its partitions, instead of restoring them all here.
+    #[arg(long, conflicts_with = "latest")]
+    pub(crate) spread: bool,
     /// Data directory of the embedded cluster to restore.
     #[arg(long, value_name = "DIR", default_value = DATA_DEFAULT)]
     pub(crate) data: PathBuf,
@@ -47,21 +57,40 @@ pub(crate) struct RestoreArgs {
     pub(crate) json: bool,
 }
 
+/// What a restore starts from.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Saved<'a> {
+    /// A full backup, all of which goes to this node.
+    Full(&'a Path),
+    /// A full backup whose partitions the nodes load.
+    Spread(&'a Path),
+    /// The changes in a folder, or else on the drives, up to a Unix time in milliseconds.
+    Changes(Option<&'a Path>, u64),
+}
+
 /// Restores an embedded cluster, or the cluster of a node's configuration.
 ///
 /// # Errors
 /// When part of the cluster is running, metadata exists and `--replace` is absent, or the backup is
 /// corrupt or belongs to another cluster. Nothing is changed in these cases.
 pub(crate) async fn run(args: &RestoreArgs) -> Result<()> {
-    let folder = args
-        .folder
-        .as_deref()
-        .context("specify the backup folder")?;
-    let (made, next) = match &args.config {
+    let until = args
+        .until
+        .map(|time| time.duration_since(SystemTime::UNIX_EPOCH));
+    let until_ms = until
+        .transpose()?
+        .map(|time| u64::try_from(time.as_millis()));
+    let from = match args.folder.as_deref() {
+        Some(folder) if args.spread => Saved::Spread(folder),
+        Some(folder) if !args.latest => Saved::Full(folder),
+        folder => Saved::Changes(folder, until_ms.transpose()?.unwrap_or(u64::MAX)),
+    };
+    let ((made, saved_ms), next) = match &args.config {
         Some(config) => {
             let config = NodeConfig::load(config)?;
             let owner = Owner::of(&config);
-            let made = node(folder, &config, args.replace).await;
+            let drives = backups::drive_folders(&config);
+            let made = node((from, &drives), &config, args.replace).await;
             // A restore that fails may have written files too.
             let handed = owner.map_or(Ok(()), |owner| hand_over(&owner, &config));
             let made = made?;
@@ -71,7 +100,7 @@ pub(crate) async fn run(args: &RestoreArgs) -> Result<()> {
             (made, next)
         }
         None => {
-            let made = up::restore::restore(folder, &args.data, args.replace)?;
+            let made = up::restore::restore(from, &args.data, args.replace)?;
             (made, "start it with `enfilade up`")
         }
     };
@@ -81,15 +110,24 @@ pub(crate) async fn run(args: &RestoreArgs) -> Result<()> {
             "incarnation": made.incarnation.get(),
             "partitions": made.partitions,
             "rows": made.rows,
+            "time": saved_ms / 1000,
         });
         return say(&format!("{}\n", serde_json::to_string_pretty(&made)?));
     }
+    let time = SystemTime::UNIX_EPOCH + Duration::from_millis(saved_ms);
+    let contents = match made.partitions {
+        0 => format!(
+            "as of {}; its nodes will load the partitions",
+            humantime::format_rfc3339_seconds(time)
+        ),
+        partitions => format!("with {} rows in {partitions} partitions", made.rows),
+    };
     say(&format!(
-        "cluster {} was restored as incarnation {} with {} rows in {} partitions\n{next}; the \
-         cluster is then read-only.\n\
+        "cluster {} was restored as incarnation {} {contents}\n{next}; the cluster is then \
+         read-only.\n\
          Check for missing data with `enfilade meta restore status`, and enable writes with \
          `enfilade meta restore finish`.\n",
-        made.cluster, made.incarnation, made.rows, made.partitions
+        made.cluster, made.incarnation
     ))
 }
 
@@ -101,10 +139,10 @@ fn hand_over(owner: &Owner, config: &NodeConfig) -> Result<()> {
 
 /// Restores onto the node that `config` describes.
 pub(crate) async fn node(
-    backup: &Path,
+    from: (Saved<'_>, &[PathBuf]),
     config: &NodeConfig,
     replace: Option<ClusterId>,
-) -> Result<Restored> {
+) -> Result<(Restored, u64)> {
     let token = config.read_token()?;
     let settings = config.meta.as_ref();
     let settings =
@@ -129,7 +167,7 @@ pub(crate) async fn node(
     check_replace(token.cluster, used, replace)?;
     let [_, address, _] = config.addresses()?;
     let place = (settings.folder.as_path(), id, address);
-    let made = make(backup, token.cluster, identity.incarnation, place)?;
+    let (made, saved_ms) = make(from, token.cluster, identity.incarnation, place)?;
     let new = Identity {
         incarnation: made.incarnation,
         meta: true,
@@ -137,7 +175,7 @@ pub(crate) async fn node(
     };
     new.write(&config.folder)?;
     incarnation::begin(&settings.folder, made.incarnation)?;
-    Ok(made)
+    Ok((made, saved_ms))
 }
 
 /// Checks that `--replace` names this cluster if the restore would replace existing metadata.
@@ -168,26 +206,45 @@ pub(crate) fn check_replace(
 
 /// Builds the metadata of a new incarnation, with a single replica, in its staging folder. The
 /// incarnation is the Unix time in seconds, so that separate restores do not collide, and exceeds
-/// every known one.
+/// every known one. Also returns the Unix time of the restored state, in milliseconds.
 ///
 /// # Errors
 /// When the backup is corrupt or belongs to another cluster. The staging folder is removed.
 pub(crate) fn make(
-    backup: &Path,
+    (from, drives): (Saved<'_>, &[PathBuf]),
     cluster: ClusterId,
     known: Incarnation,
     (meta, enclosure, address): (&Path, EnclosureId, String),
-) -> Result<Restored> {
-    let manifest = backup::manifest(backup)?;
+) -> Result<(Restored, u64)> {
+    let (folder, root) = match from {
+        Saved::Full(folder) => (folder, None),
+        Saved::Spread(folder) => (folder, Some(SavedRoot::of_backup(folder)?)),
+        Saved::Changes(folder, until_ms) => {
+            let root = backups::newest_changes(cluster, (folder, drives), until_ms)?;
+            let folder = folder.unwrap_or(Path::new("the drives"));
+            let root = root.with_context(|| {
+                format!(
+                    "cannot restore from {}: found no saved changes of the root group of cluster \
+                     {cluster} from that time; use a node on which `enfilade meta list` shows \
+                     some, or restore a full backup without --latest",
+                    folder.display()
+                )
+            })?;
+            (folder, Some(root))
+        }
+    };
+    let (found, saved, saved_ms) = match &root {
+        Some(root) => (root.cluster, root.incarnation, root.saved_ms),
+        None => backup::manifest(folder).map(|one| (one.cluster, one.incarnation, one.begun_ms))?,
+    };
     ensure!(
-        manifest.cluster == cluster,
-        "{} is a backup of cluster {}, but this is cluster {cluster}",
-        backup.display(),
-        manifest.cluster
+        found == cluster,
+        "{} is a backup of cluster {found}, but this is cluster {cluster}",
+        folder.display()
     );
     let seconds = Env::real().clock.wall_ms() / 1000;
     let now = Incarnation::new(u32::try_from(seconds).unwrap_or(0));
-    let incarnation = now.max(known.max(manifest.incarnation).next());
+    let incarnation = now.max(known.max(saved).next());
     let staging = incarnation::staging(meta, incarnation);
     files::make_folder(&staging)?;
     let target = Target {
@@ -196,7 +253,11 @@ pub(crate) fn make(
         address,
         incarnation,
     };
-    backup::restore(backup, &target).map_err(|error| {
+    let made = match &root {
+        Some(root) => root.restore(&target),
+        None => backup::restore(folder, &target),
+    };
+    made.map(|made| (made, saved_ms)).map_err(|error| {
         // Best effort: a leftover staging folder is harmless.
         let _ = std::fs::remove_dir_all(&staging);
         error.into()
@@ -229,7 +290,13 @@ mod tests {
         let meta = folder.path().join("meta");
         let place = (meta.as_path(), EnclosureId::new(1), String::new());
         let known = Incarnation::new(1);
-        let error = make(folder.path(), ClusterId::new(1), known, place).unwrap_err();
+        let error = make(
+            (Saved::Full(folder.path()), &[]),
+            ClusterId::new(1),
+            known,
+            place,
+        )
+        .unwrap_err();
         assert!(error.to_string().contains("holds no backup"), "{error}");
         assert!(!meta.exists());
     }

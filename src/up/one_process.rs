@@ -1,14 +1,16 @@
 //! An embedded cluster in one process: one metadata replica, and a node for each enclosure.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use anyhow::{Context as _, Result};
 use async_trait::async_trait;
+use enfilade_admin::api::routes::Admin;
 use enfilade_admin::join::join;
 use enfilade_admin::keyring::Custodian;
 use enfilade_admin::local::LocalDrives;
 use enfilade_admin::{EnclosureError, Enclosures, model};
+use enfilade_cluster::server::MetadataService;
 use enfilade_cluster::server::Replica;
 use enfilade_cluster::settings::Settings;
 use enfilade_core::api::MetadataClient;
@@ -23,7 +25,7 @@ use enfilade_storage_node::client::in_process::LocalNodes;
 use enfilade_storage_node::host::Host;
 use parking_lot::Mutex;
 
-use crate::role::backups::Scheduler;
+use crate::role::backups::{self, Loader, Replicas, Scheduler};
 use crate::role::drives::{self, DriveSources, EmbeddedDrive, Node};
 use crate::role::gateway;
 use crate::role::meta::{self, Meta, OPEN_VOLUMES};
@@ -42,7 +44,9 @@ pub(crate) struct OneProcess {
     local: LocalNodes,
     local_drives: Arc<LocalDrives>,
     custodian: Arc<Custodian>,
+    admin: Weak<Admin>,
     meta: Mutex<Option<Meta>>,
+    loader: Mutex<Option<Loader>>,
     nodes: Mutex<BTreeMap<EnclosureId, (Node, Scheduler)>>,
     setup: tokio::sync::Mutex<ClusterSetup>,
 }
@@ -68,7 +72,9 @@ impl OneProcess {
             local: LocalNodes::default(),
             local_drives: Arc::clone(&startup.admin.local),
             custodian: Custodian::open(&startup.admin, env, None).await?,
+            admin: Arc::downgrade(&startup.admin),
             meta: Mutex::new(Some(started)),
+            loader: Mutex::default(),
             nodes: Mutex::default(),
             setup: tokio::sync::Mutex::new(setup),
         });
@@ -107,6 +113,15 @@ impl OneProcess {
         let members = setup.description.members.iter();
         let starts = members.map(|member| self.start_node(&setup, member));
         futures::future::try_join_all(starts).await?;
+        let nodes = Vec::from_iter(
+            self.nodes
+                .lock()
+                .values()
+                .map(|(node, _)| Arc::clone(node.service())),
+        );
+        *self.loader.lock() = self
+            .service()
+            .map(|service| backups::start_loader(&service, nodes));
         let fresh = !setup.description.born;
         setup.all_joined()?;
         let nodes: Arc<dyn Nodes> = Arc::new(self.local.clone());
@@ -128,6 +143,10 @@ impl OneProcess {
         }
         write_run_file(&setup)?;
         Ok(gateway)
+    }
+
+    fn service(&self) -> Option<MetadataService> {
+        self.meta.lock().as_ref().map(|meta| meta.service().clone())
     }
 
     /// Registers an enclosure with the metadata service.
@@ -161,7 +180,13 @@ impl OneProcess {
         self.custodian.add_enclosure(id, setup.layout.enclosure(id));
         self.local.insert(node.service());
         self.local_drives.add(node.service());
-        let backups = Scheduler::start(&node, &self.metadata, setup.backup);
+        let replicas = self.service().zip(self.admin.upgrade());
+        let replicas = replicas.map(|(service, admin)| Replicas {
+            admin,
+            service,
+            is_shared: true,
+        });
+        let backups = Scheduler::start(&node, &self.metadata, setup.backup, replicas);
         self.nodes.lock().insert(id, (node, backups));
         Ok(())
     }
@@ -178,6 +203,7 @@ impl OneProcess {
 
     /// Stops nodes, then metadata.
     pub(crate) async fn stop(&self) {
+        *self.loader.lock() = None;
         let nodes = std::mem::take(&mut *self.nodes.lock());
         futures::future::join_all(nodes.into_values().map(stop_node)).await;
         let meta = self.meta.lock().take();

@@ -12,6 +12,7 @@ use enfilade_host::settings::NodeConfig;
 use enfilade_placement::ClusterId;
 
 use crate::role::identity::Identity;
+use crate::role::restore::Saved;
 use crate::role::{incarnation, restore};
 use crate::up::copies;
 use crate::up::description::{Description, Member};
@@ -22,7 +23,11 @@ use crate::up::description::{Description, Member};
 /// # Errors
 /// When the cluster is running, metadata exists and `--replace` is absent, or the backup is corrupt
 /// or belongs to another cluster.
-pub(crate) fn restore(backup: &Path, data: &Path, named: Option<ClusterId>) -> Result<Restored> {
+pub(crate) fn restore(
+    from: Saved<'_>,
+    data: &Path,
+    named: Option<ClusterId>,
+) -> Result<(Restored, u64)> {
     let layout = Layout::new(data);
     ensure!(
         layout.description().exists(),
@@ -59,12 +64,14 @@ pub(crate) fn restore(backup: &Path, data: &Path, named: Option<ClusterId>) -> R
     };
     let meta = layout.meta(first.id);
     let place = (meta.as_path(), first.id, address);
-    let made = restore::make(backup, description.cluster, description.incarnation, place)?;
+    let from = (from, &description.drive_folders(&layout)[..]);
+    let (made, saved_ms) =
+        restore::make(from, description.cluster, description.incarnation, place)?;
     // This is the commit point: after a crash, the next start completes the remaining steps.
     description.incarnation = made.incarnation;
     description.write(&layout)?;
     apply_incarnation(&layout, &description)?;
-    Ok(made)
+    Ok((made, saved_ms))
 }
 
 /// Moves every enclosure to the description's incarnation. Idempotent, and safe to interrupt.
@@ -134,7 +141,9 @@ mod tests {
     fn a_folder_without_a_cluster_or_with_metadata_is_refused() {
         let folder = tempfile::tempdir().unwrap();
         let data = folder.path().join("data");
-        let error = restore(folder.path(), &data, None).unwrap_err().to_string();
+        let error = restore(Saved::Full(folder.path()), &data, None)
+            .unwrap_err()
+            .to_string();
         assert!(error.contains("holds no cluster"), "{error}");
         assert!(!data.exists());
         fs::create_dir(&data).unwrap();
@@ -142,7 +151,9 @@ mod tests {
         cluster(&layout, false);
         let meta = layout.meta(EnclosureId::new(1));
         fs::create_dir_all(meta.join("db")).unwrap();
-        let error = restore(folder.path(), &data, None).unwrap_err().to_string();
+        let error = restore(Saved::Full(folder.path()), &data, None)
+            .unwrap_err()
+            .to_string();
         assert!(error.contains("--replace"), "{error}");
         assert!(meta.join("db").exists());
     }

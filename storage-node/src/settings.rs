@@ -25,7 +25,8 @@ pub struct Settings {
     /// How long a blob that died during a move is kept for earlier reads. Matches the garbage grace
     /// period.
     pub move_dead_grace: Duration,
-    /// Concurrent shard moves per node. Repairs have a separate limit of the same size.
+    /// The most concurrent shard moves of a node, which otherwise runs one for each drive. Repairs
+    /// have a separate limit of the same size.
     pub moves_at_once: u32,
     /// Minimum repair rate per drive, in bytes per second, regardless of load. Operators set the
     /// minimum for other moves.
@@ -117,7 +118,7 @@ impl Default for Settings {
             repair_interval: Duration::from_secs(2),
             move_grace: Duration::from_secs(60),
             move_dead_grace: Duration::from_secs(600),
-            moves_at_once: 4,
+            moves_at_once: 64,
             rebuild_rate: ByteSize::mib(64),
             drive_reads: 16,
             open_logs: 32,

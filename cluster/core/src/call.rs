@@ -22,6 +22,7 @@ use crate::api::garbage::{GarbageEntry, GarbageQuery};
 use crate::api::heartbeat::{DriveReport, GatewayHeartbeat, Heartbeat, HeartbeatReply};
 use crate::api::key::{ObjectKey, RowPrefix};
 use crate::api::level::Level;
+use crate::api::loading::Loading;
 use crate::api::pending::{PendingAnswer, PendingCall};
 use crate::api::qos::{Allotments, DemandReport};
 use crate::api::query::{
@@ -275,6 +276,17 @@ pub enum Call {
     Reads(ReadReport),
     /// Reads the data that the reads of all gateways need.
     Retention,
+    /// Like [`Call::Blob`], for a page of blobs.
+    References {
+        /// The partition that holds all the keys.
+        partition: PartitionId,
+        /// The bucket.
+        bucket: BucketId,
+        /// The blobs, each with its key.
+        entries: Vec<(String, BlobId)>,
+    },
+    /// Reads the plan of a restore whose partitions the nodes load.
+    Loading,
 }
 
 /// The response to a [`Call`].
@@ -358,6 +370,10 @@ pub enum Answer {
     Demand(Allotments),
     /// The response to [`Call::Retention`].
     Retention(Retention),
+    /// The response to [`Call::References`].
+    References(Vec<Option<Blob>>),
+    /// The response to [`Call::Loading`].
+    Loading(Option<Loading>),
 }
 
 impl Answer {
@@ -391,6 +407,7 @@ impl Call {
             | Self::Dead { partition, .. }
             | Self::Upload { partition, .. }
             | Self::Owners { partition, .. }
+            | Self::References { partition, .. }
             | Self::Work { partition, .. }
             | Self::Record { partition, .. }
             | Self::Blob { partition, .. } => Some(*partition),
@@ -412,6 +429,7 @@ impl Call {
             | Self::Pending(_)
             | Self::Demand(_)
             | Self::FoundShards(_)
+            | Self::Loading
             | Self::Documents(_)
             | Self::DriveReports => Some(PartitionId::ROOT),
         }
@@ -435,7 +453,9 @@ impl Call {
             | Self::Usages { .. }
             | Self::Record { .. } => Level::SECOND,
             Self::Pending(_) | Self::Demand(_) => Level::SECOND,
-            Self::Reads(_) | Self::Retention => Level::THIRD,
+            Self::Reads(_) | Self::Retention | Self::References { .. } | Self::Loading => {
+                Level::THIRD
+            }
             _ => Level::FIRST,
         }
     }
@@ -468,7 +488,8 @@ impl Call {
             Self::Ledger { .. } => "ledger",
             Self::Heartbeat(_) => "heartbeat",
             Self::Groups => "groups",
-            Self::Blob { .. } => "blob",
+            Self::Blob { .. } | Self::References { .. } => "blob",
+            Self::Loading => "loading",
             Self::LedgerOf(_) => "ledger_of",
             Self::Versions { .. } => "versions",
             Self::Usage { .. } | Self::Usages { .. } => "usage",

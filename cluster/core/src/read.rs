@@ -71,6 +71,7 @@ pub fn answer(
             let dead = partition::read::dead(rows, *partition, *volume, limited(*limit));
             Answer::Dead(dead.map_err(failed)?)
         }
+        Call::Loading => Answer::Loading(root::read::loading(rows).map_err(failed)?),
         Call::Documents(query) => {
             Answer::Documents(root::documents::page(rows, query).map_err(failed)?)
         }
@@ -139,6 +140,19 @@ fn answer_key(rows: &dyn Rows, call: &Call) -> Result<Option<Answer>, MetadataEr
         } => {
             check(rows, *partition, at)?;
             Answer::Blob(partition::read::blob(rows, at, *blob).map_err(failed)?)
+        }
+        Call::References {
+            partition,
+            bucket,
+            entries,
+        } => {
+            check_page(u32::try_from(entries.len()).unwrap_or(u32::MAX))?;
+            let blob = |(key, id): &(String, _)| {
+                let at = ObjectKey::new(*bucket, key.as_str());
+                check(rows, *partition, &at)?;
+                partition::read::blob(rows, &at, *id).map_err(failed)
+            };
+            Answer::References(entries.iter().map(blob).collect::<Result<_, _>>()?)
         }
         _ => return answer_upload(rows, call),
     };

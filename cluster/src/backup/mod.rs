@@ -6,6 +6,9 @@
 //! starts where the previous one ended, regardless of concurrent splits. Root state changes made
 //! after a partition was exported are reconciled during the restore (`partition::restored`).
 
+mod load;
+mod record;
+mod replay;
 mod restore;
 mod write;
 
@@ -14,5 +17,9 @@ pub(crate) mod tests;
 
 pub use enfilade_core::backup::{BackupError, GroupFile, Manifest, journal, manifest, verify};
 use enfilade_core::backup::{MANIFEST, file, path_of, read};
+#[doc(hidden)]
+pub use load::{SavedRoot, load};
+#[doc(hidden)]
+pub use record::{BasePolicy, ChainDrive, Recorder};
 pub use restore::{RestoreSummary, Restored, Target, restore};
 pub use write::{Source, write};

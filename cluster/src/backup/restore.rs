@@ -56,23 +56,27 @@ pub type Restored = RestoreSummary;
 /// fails.
 pub fn restore(backup: &Path, target: &Target) -> Result<RestoreSummary, BackupError> {
     let manifest = verify(backup)?;
-    #[cfg(any(test, feature = "test-util"))]
-    if crate::env::is_simulated() {
-        let found = crate::simulation::device_in(&target.folder);
-        let (_, device) = found.map_err(BackupError::io(&target.folder))?;
-        return fill(&device, backup, &manifest, target);
-    }
-    let database = Database::open(target.folder.join("db"), StorageSettings::default());
-    let database = database.map_err(BackupError::io(&target.folder))?;
-    let restored = fill(&database, backup, &manifest, target)?;
-    drop(database);
-    let folder = std::fs::File::open(&target.folder);
-    let synced = folder.and_then(|folder| folder.sync_all());
-    synced.map_err(BackupError::io(&target.folder))?;
-    Ok(restored)
+    into_store(&target.folder, |store| {
+        fill(store, backup, &manifest, target)
+    })
 }
 
-fn unfit(error: impl std::error::Error + Send + Sync + 'static) -> BackupError {
+/// Lets `fill` write the store of a metadata service in a folder, and closes it.
+pub(super) fn into_store<T>(
+    folder: &Path,
+    fill: impl FnOnce(&dyn StateStore) -> Result<T, BackupError>,
+) -> Result<T, BackupError> {
+    #[cfg(any(test, feature = "test-util"))]
+    if crate::env::is_simulated() {
+        let (_, device) = crate::simulation::device_in(folder).map_err(BackupError::io(folder))?;
+        return fill(&device);
+    }
+    let database = Database::open(folder.join("db"), StorageSettings::default());
+    let filled = fill(&database.map_err(BackupError::io(folder))?)?;
+    super::write::sync(folder).map(|()| filled)
+}
+
+pub(super) fn unfit(error: impl std::error::Error + Send + Sync + 'static) -> BackupError {
     BackupError::Unfit(Box::new(error))
 }
 

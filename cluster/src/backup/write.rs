@@ -75,7 +75,7 @@ fn prepare(folder: &Path) -> Result<(), BackupError> {
     sync(above.unwrap_or(Path::new(".")))
 }
 
-fn sync(folder: &Path) -> Result<(), BackupError> {
+pub(super) fn sync(folder: &Path) -> Result<(), BackupError> {
     let synced = File::open(folder).and_then(|folder| folder.sync_all());
     synced.map_err(BackupError::io(folder))
 }

@@ -1,13 +1,55 @@
-//! The command that ends the retention after a restore, which level 3 added.
+//! What level 3 added to backups and restores.
+
+use enfilade_core::api::loading::{Loading, Offer};
+use enfilade_core::backup::changes::{Frame, Place, Point, Range};
+use enfilade_placement::{BucketId, ClusterId, EnclosureId, Epoch, Incarnation, PartitionId};
 
 use super::Lines;
+use crate::api::key::RowPrefix;
 use crate::api::level::Level;
 use crate::api::root::RootCommand;
 
 #[test]
-fn the_end_of_retention_keeps_its_encoding() {
+fn commands_and_saved_changes_keep_their_encodings() {
     let mut lines = Lines::default();
     lines.add("end-retention", &RootCommand::EndRetention);
     assert_eq!(RootCommand::EndRetention.since(), Level::THIRD);
+    let range = Range {
+        epoch: Epoch::new(2),
+        start: RowPrefix::of_bucket(BucketId::new(3)),
+        end: Some(RowPrefix::of_bucket(BucketId::new(4))),
+    };
+    let offer = RootCommand::OfferPartitions {
+        enclosure: EnclosureId::new(5),
+        offers: vec![Offer {
+            partition: PartitionId::new(6),
+            range: range.clone(),
+            index: 7,
+            bytes: 8,
+            saved_ms: 9,
+        }],
+        complete: true,
+    };
+    lines.add("offer-partitions", &offer);
+    assert_eq!(offer.since(), Level::THIRD);
+    let loading = Loading {
+        folder: Some("/backup".to_owned()),
+        incarnation: Incarnation::new(1),
+        revision: 2,
+        until_ms: 3,
+        awaited: [EnclosureId::new(4)].into(),
+    };
+    lines.add("loading", &loading);
+    let (index, term, rows) = (5, 6, vec![(vec![1], vec![2, 3])]);
+    let point = Point {
+        place: Place { index, term, range },
+        revision: 7,
+        saved_ms: 8,
+    };
+    lines.add("frame-base", &Frame::Base(ClusterId::new(1), 2));
+    lines.add("frame-rows", &Frame::Rows(1, rows.clone()));
+    lines.add("frame-end", &Frame::End(3));
+    lines.add("frame-commands", &Frame::Commands(rows));
+    lines.add("frame-point", &Frame::Point(point));
     lines.compare("level3-restore.txt");
 }

@@ -384,6 +384,7 @@ const fn command_name(command: &RootCommand) -> &'static str {
         | RootCommand::OpenPoolVolume { .. } => "level-2",
         RootCommand::AdoptVolumes(_)
         | RootCommand::EndRetention
+        | RootCommand::OfferPartitions { .. }
         | RootCommand::RenewBucket { .. }
         | RootCommand::OrderChain { .. }
         | RootCommand::SkipBucketIds(_) => "level-3",

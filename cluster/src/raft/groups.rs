@@ -36,6 +36,7 @@ use super::snapshot;
 use super::state_machine::GroupState;
 use super::store::{LogStore, StateStore};
 use super::types::{Command, LogId, Position, Reply, TypeConfig};
+use super::unsaved::Unsaved;
 use crate::api::Result;
 use crate::api::encoding::encode;
 use crate::api::error::MetadataError;
@@ -58,7 +59,7 @@ const HEARTBEAT_PARTS: u32 = 8;
 /// clocks. Safe while the fastest clock gains less than a third on the slowest.
 const LEASE_TRUSTED: (u32, u32) = (3, 4);
 
-/// Factor by which the log may grow while a replica catches up.
+/// Factor by which the log may grow while a replica catches up, on a device with little room.
 const KEPT_FOR_OTHERS: u64 = 8;
 
 /// Dependencies and settings shared by all groups.
@@ -84,6 +85,7 @@ pub struct Groups {
     pub(crate) parts: Parts,
     config: Arc<Config>,
     pub(crate) heartbeats: Arc<Heartbeats>,
+    pub(crate) unsaved: Arc<Unsaved>,
     /// Key ranges reserved by snapshots being installed.
     pub(super) claims: Arc<Claims>,
     groups: RwLock<BTreeMap<PartitionId, Arc<Group>>>,
@@ -159,6 +161,7 @@ impl Groups {
         let window = parts.settings.heartbeat / HEARTBEAT_PARTS;
         let heartbeats = Heartbeats::new(Arc::clone(&parts.peers), window, parts.env.clone());
         let groups = Arc::new(Self {
+            unsaved: Unsaved::new(Arc::clone(&parts.env.clock)),
             parts,
             config,
             heartbeats,
@@ -209,6 +212,42 @@ impl Groups {
         }
         let started = self.start(group).await?;
         Ok(Some(self.insert(started)))
+    }
+
+    /// Creates a partition whose rows and position `import` writes. It replaces a blank replica,
+    /// which an interrupted import may have left.
+    pub(crate) async fn adopt(
+        &self,
+        group: PartitionId,
+        range: super::bootstrap::Range,
+        import: impl FnOnce(&dyn StateStore) -> io::Result<()> + Send + 'static,
+    ) -> io::Result<()> {
+        let is_blank = || self.get(group).is_some_and(|held| held.is_blank());
+        self.leave(group, is_blank).await?;
+        let _opening = self.opening.lock().await;
+        if self.parts.rows.position(group)?.is_none() {
+            let (claim, rows) = (self.claim(group, range)?, Arc::clone(&self.parts.rows));
+            let import = move || import(&*rows).map(|()| drop(claim));
+            env::spawn_blocking(import)
+                .await
+                .map_err(io::Error::other)??;
+        }
+        if self.get(group).is_none() {
+            self.insert(self.start(group).await?);
+        }
+        Ok(())
+    }
+
+    /// Divides the cache of log entries: half among all groups, and half among those that have
+    /// appended since the last call.
+    pub(crate) fn share_log_cache(&self) {
+        let (groups, half) = (self.all(), self.parts.settings.cache_bytes / 2);
+        let active = Vec::from_iter(groups.iter().map(|one| one.log.take_activity()));
+        let extra = half / active.iter().filter(|active| **active).count().max(1);
+        for (group, active) in groups.iter().zip(active) {
+            (group.log).set_cache(half / groups.len() + extra * usize::from(active));
+            group.log.drop_saved();
+        }
     }
 
     fn insert(&self, group: Group) -> Arc<Group> {
@@ -331,7 +370,9 @@ impl Groups {
         let parts = &self.parts;
         let staging = parts.staging.clone();
         let state = GroupState::open(group, Arc::clone(&parts.rows), staging)?;
-        let log = GroupLog::open(group, Arc::clone(&parts.logs), parts.settings.cache_bytes)?;
+        let cache = parts.settings.cache_bytes / 2 / (self.groups.read().len() + 1);
+        let unsaved = Some(Arc::clone(&self.unsaved));
+        let log = GroupLog::open(group, Arc::clone(&parts.logs), cache, unsaved)?;
         Ok((log, state))
     }
 
@@ -521,13 +562,14 @@ impl Group {
     }
 
     /// Takes a snapshot position, up to which the log may be purged, once the log is long enough.
-    /// The log is kept longer while a replica catches up. Otherwise the entries following its
-    /// snapshot would be purged before the transfer ends, forcing another one.
-    pub(crate) async fn bound_log(&self, settings: &RaftSettings) {
+    /// While a replica catches up, the log is kept as long as the device `has_room`. Otherwise the
+    /// entries following its snapshot would be purged before the transfer ends, forcing another.
+    pub(crate) async fn bound_log(&self, settings: &RaftSettings, has_room: bool) {
         let state = self.metrics();
         let index = |position: Option<LogId>| position.map_or(0, |position| position.index);
         let entries = index(state.last_applied).saturating_sub(index(state.snapshot));
         let longer = match is_catching_up(&state, settings) {
+            true if has_room => return,
             true => KEPT_FOR_OTHERS,
             false => 1,
         };

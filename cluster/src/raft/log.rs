@@ -5,7 +5,7 @@ use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, RangeBounds};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use enfilade_core::bugs::Bug;
@@ -19,6 +19,7 @@ use tokio::sync::oneshot;
 use super::catch_up::LogProgress;
 use super::store::{LogStore, LogWrite};
 use super::types::{Entry, LogId, TypeConfig, Vote};
+use super::unsaved::Unsaved;
 use crate::api::encoding::{decode, encode};
 
 /// The log of one group. Clones share it.
@@ -28,7 +29,11 @@ pub(super) struct GroupLog(Arc<Shared>);
 struct Shared {
     group: PartitionId,
     store: Arc<dyn LogStore>,
-    cache_bytes: usize,
+    /// This group's share of the process's cache.
+    cache_bytes: AtomicUsize,
+    /// Whether entries were appended since the shares were last set.
+    active: AtomicBool,
+    unsaved: Option<Arc<Unsaved>>,
     /// Bytes appended since the last purge, for the decision to purge.
     grown: AtomicU64,
     state: Mutex<State>,
@@ -44,6 +49,8 @@ struct State {
     bytes: usize,
     /// The store can read entries up to this index; later ones must stay in `recent`.
     stored: Option<u64>,
+    /// The first purged entry that is still in the store, for a backup.
+    kept: Option<u64>,
 }
 
 struct Recent {
@@ -60,6 +67,7 @@ impl GroupLog {
         group: PartitionId,
         store: Arc<dyn LogStore>,
         cache_bytes: usize,
+        unsaved: Option<Arc<Unsaved>>,
     ) -> io::Result<Self> {
         let vote = store.vote(group)?.map(|vote| decode(&vote)).transpose();
         let purged = store
@@ -83,13 +91,16 @@ impl GroupLog {
             recent: VecDeque::new(),
             bytes: 0,
             stored: last.map(|last| last.index),
+            kept: None,
         };
         let grown = AtomicU64::new(0);
         let state = Mutex::new(state);
         Ok(Self(Arc::new(Shared {
             group,
             store,
-            cache_bytes,
+            cache_bytes: cache_bytes.into(),
+            active: AtomicBool::new(false),
+            unsaved,
             grown,
             state,
         })))
@@ -138,6 +149,7 @@ impl GroupLog {
 
     /// Removes all entries, after all earlier writes have completed.
     pub(super) async fn clear(&self) -> io::Result<()> {
+        self.state().kept = None;
         self.write(LogWrite::Truncate(0)).await
     }
 
@@ -148,6 +160,54 @@ impl GroupLog {
         } else {
             self.0.grown.load(Ordering::Relaxed)
         }
+    }
+
+    /// Whether entries were appended since the last call.
+    pub(super) fn take_activity(&self) -> bool {
+        self.0.active.swap(false, Ordering::Relaxed)
+    }
+
+    /// Sets the size of the cache.
+    pub(super) fn set_cache(&self, bytes: usize) {
+        self.0.cache_bytes.store(bytes, Ordering::Relaxed);
+        let mut state = self.state();
+        state.evict(bytes);
+        let wanted = 2 * state.recent.len();
+        if state.recent.capacity() > 2 * wanted {
+            state.recent.shrink_to(wanted);
+        }
+    }
+
+    /// The first index that a backup needs.
+    fn first_unsaved(&self) -> u64 {
+        let unsaved = self.0.unsaved.as_ref();
+        unsaved.map_or(u64::MAX, |unsaved| unsaved.first(self.0.group))
+    }
+
+    /// Removes the purged entries that were kept for a backup, once it has them all.
+    pub(super) fn drop_saved(&self) {
+        let mut state = self.state();
+        let Some(purged) = state.kept.and(state.purged) else {
+            return;
+        };
+        if self.first_unsaved() > purged.index {
+            state.kept = None;
+            // Submitted under the lock, so that it cannot follow a later purge.
+            let purge = LogWrite::Purge(purged.index + 1, Bytes::from(encode(&purged)));
+            self.0.store.submit(self.0.group, purge, Box::new(drop));
+        }
+    }
+
+    /// Reads entries for a backup, including purged ones that were kept for it. The result may
+    /// begin after `from`.
+    pub(super) fn read_unsaved(&self, from: u64, to: u64, bytes: usize) -> io::Result<Vec<Entry>> {
+        let entries = self.read(from, to, bytes)?;
+        // An installed snapshot may have replaced entries that were never committed. Its purge
+        // keeps none, but they stay readable until that write has ended.
+        let state = self.state();
+        let first = state.kept.or(state.purged.map(|purged| purged.index + 1));
+        let is_valid = |entry: &Entry| first.is_none_or(|first| entry.index() >= first);
+        Ok(entries.into_iter().filter(is_valid).collect())
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -304,6 +364,7 @@ impl RaftLogStorage<TypeConfig> for GroupLog {
             }
         }
         self.0.grown.fetch_add(grown as u64, Ordering::Relaxed);
+        self.0.active.store(true, Ordering::Relaxed);
         let last = encoded.last().map(|(index, _)| *index);
         let (shared, mut callback) = (Arc::clone(&self.0), Some(callback));
         if let Some(callback) = callback.take_if(|_| Bug::AppendBeforeSync.is_on()) {
@@ -314,7 +375,7 @@ impl RaftLogStorage<TypeConfig> for GroupLog {
                 let log = Self(shared);
                 let mut state = log.state();
                 state.stored = state.stored.max(last);
-                state.evict(log.0.cache_bytes);
+                state.evict(log.0.cache_bytes.load(Ordering::Relaxed));
             }
             if let Some(callback) = callback {
                 callback.io_completed(result);
@@ -341,10 +402,20 @@ impl RaftLogStorage<TypeConfig> for GroupLog {
     }
 
     async fn purge(&mut self, upto: LogId) -> io::Result<()> {
-        let before = upto.index + 1;
+        let mut before = self.first_unsaved().min(upto.index + 1);
+        // The earlier entries are the committed ones only if this log has the last one.
+        if before <= upto.index {
+            let last = self.read(upto.index, upto.index + 1, 1)?.pop();
+            if last.is_none_or(|last| last.log_id() != upto) {
+                before = upto.index + 1;
+            }
+        }
         {
             let mut state = self.state();
-            state.drop_entries(before, true);
+            let gone = state.kept.or(state.purged.map(|purged| purged.index + 1));
+            before = before.max(gone.unwrap_or(0)).min(upto.index + 1);
+            state.kept = (before <= upto.index).then_some(before);
+            state.drop_entries(upto.index + 1, true);
             state.purged = Some(upto);
             state.last = state.last.max(Some(upto));
         }

@@ -19,9 +19,10 @@ mod read_cache;
 pub mod rocks;
 pub(crate) mod snapshot;
 pub(crate) mod split_point;
-mod state_machine;
+pub(crate) mod state_machine;
 pub mod store;
 pub mod types;
+mod unsaved;
 mod watermark;
 
 #[cfg(test)]

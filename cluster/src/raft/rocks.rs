@@ -85,6 +85,12 @@ const OTHER_FILES: usize = 16;
 /// The size of a memtable's Bloom filter, relative to the memtable: about ten bits per small row.
 const MEMTABLE_FILTER_RATIO: f64 = 0.01;
 
+/// Flushes and compactions get half of the cores.
+fn background_jobs() -> i32 {
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    i32::try_from(cores / 2).unwrap_or(i32::MAX).clamp(2, 8)
+}
+
 fn lock(dir: &Path) -> io::Result<FileLock> {
     match FileLock::acquire(File::open(dir)?) {
         Ok(lock) => Ok(lock),
@@ -134,7 +140,7 @@ impl Rocks {
         options.create_missing_column_families(true);
         options.set_max_open_files(settings.open_files_max);
         options.set_write_buffer_manager(&buffers);
-        options.set_max_background_jobs(2);
+        options.set_max_background_jobs(background_jobs());
         options.set_max_total_wal_size(settings.wal);
         options.set_manifest_preallocation_size(64 << 10);
         options.set_keep_log_file_num(4);

@@ -18,7 +18,7 @@ use super::log::command_len;
 use super::read_cache::ReadCache;
 use super::snapshot::{self, SnapshotData};
 use super::store::{ChildGroup, StateStore};
-use super::types::{Command, Entry, LogId, Membership, Position, Reply, SnapshotMeta, TypeConfig};
+use super::types::{Entry, LogId, Membership, Position, Reply, SnapshotMeta, TypeConfig};
 use crate::api::command::KeyReply;
 use crate::api::encoding::{decode, encode};
 use crate::env;
@@ -212,7 +212,7 @@ impl GroupState {
                 position.membership = Membership::new(Some(entry.log_id()), membership.clone());
                 Ok(Reply::None)
             }
-            EntryPayload::Normal(command) => apply_command(txn, self.0.group, command),
+            EntryPayload::Normal(command) => apply_command(txn, self.0.group, &command.bytes),
         }
     }
 }
@@ -236,18 +236,27 @@ enum ApplyError {
     Rows(#[source] RowsError),
 }
 
+/// Applies an encoded command from a backup.
+pub(crate) fn replay_command(
+    txn: &mut Txn<'_>,
+    group: PartitionId,
+    command: &[u8],
+) -> io::Result<Reply> {
+    apply_command(txn, group, command).map_err(io::Error::other)
+}
+
 fn apply_command(
     txn: &mut Txn<'_>,
     group: PartitionId,
-    command: &Command,
+    command: &[u8],
 ) -> Result<Reply, ApplyError> {
     if group == PartitionId::ROOT {
-        let envelope = decode(&command.bytes).map_err(ApplyError::Command)?;
+        let envelope = decode(command).map_err(ApplyError::Command)?;
         root::apply(txn, &envelope)
             .map(Reply::Root)
             .map_err(ApplyError::Rows)
     } else {
-        let envelope = decode(&command.bytes).map_err(ApplyError::Command)?;
+        let envelope = decode(command).map_err(ApplyError::Command)?;
         let outcome = partition::apply(txn, group, &envelope);
         outcome.map(Reply::Partition).map_err(ApplyError::Rows)
     }

@@ -49,7 +49,7 @@ struct InMemory;
 
 fn build<S: LogStore + StateStore>(store: Arc<S>, dir: &TempDir) -> (GroupLog, GroupState) {
     // One byte of cache: nearly all is read back from the store.
-    let log = GroupLog::open(GROUP, Arc::clone(&store) as _, 1).unwrap();
+    let log = GroupLog::open(GROUP, Arc::clone(&store) as _, 1, None).unwrap();
     (
         log,
         GroupState::open(GROUP, store, dir.path().to_owned()).unwrap(),

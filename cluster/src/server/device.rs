@@ -86,6 +86,22 @@ impl MetadataService {
         Err(MetadataError::Full(text))
     }
 
+    /// Bounds the memory and the space of the Raft logs.
+    pub(super) async fn bound_logs(&self) {
+        /// Beyond this fill, in percent, a log waits only briefly for a replica that catches up.
+        const ROOM_PERCENT: u64 = 75;
+        let groups = &self.0.groups;
+        groups.share_log_cache();
+        if groups.awaits_leader() {
+            return;
+        }
+        let DeviceStatus { used, capacity, .. } = self.0.device.get();
+        let has_room = used <= capacity / 100 * ROOM_PERCENT;
+        for group in groups.all() {
+            group.bound_log(&self.0.settings.raft, has_room).await;
+        }
+    }
+
     /// Monitors the device until the service stops.
     pub(super) async fn keep_device(self, monitor: Arc<tokio::sync::Mutex<DeviceMonitor>>) {
         let mut monitor = monitor.lock().await;

@@ -131,6 +131,10 @@ impl MetadataService {
         self.0.peers.identity().levels()
     }
 
+    pub(crate) fn address(&self) -> &str {
+        &self.0.address
+    }
+
     pub(crate) fn groups(&self) -> &Arc<Groups> {
         &self.0.groups
     }
@@ -503,6 +507,7 @@ const fn pages(call: &Call) -> bool {
             | Call::Dead { .. }
             | Call::Documents(_)
             | Call::Owners { .. }
+            | Call::References { .. }
             | Call::Work { .. }
     )
 }

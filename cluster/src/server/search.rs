@@ -16,8 +16,15 @@ use crate::env;
 /// A page ends with the first row after this time.
 const PAGE_TIME: Duration = Duration::from_millis(100);
 
-/// The most searches that run at once.
-const THREADS_MAX: usize = 2;
+/// The number of searches that run at once: one for four cores.
+fn threads() -> usize {
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    if env::is_simulated() {
+        2
+    } else {
+        (cores / 4).clamp(2, 8)
+    }
+}
 
 /// The most searches that run or wait. Their wait is shorter than a client's attempt.
 const ADMITTED_MAX: usize = 32;
@@ -32,7 +39,7 @@ impl Default for Searches {
     fn default() -> Self {
         Self {
             admitted: AdmissionLimit::new("searches", ADMITTED_MAX),
-            threads: Arc::new(Semaphore::new(THREADS_MAX)),
+            threads: Arc::new(Semaphore::new(threads())),
         }
     }
 }

@@ -1,6 +1,7 @@
 //! Clusters of several replicas in one process, over real sockets and RocksDB.
 
 mod backup;
+mod changes;
 mod deposed;
 mod device;
 mod failover;

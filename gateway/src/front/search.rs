@@ -4,10 +4,12 @@
 //! matches that the caller may not see, and keeps them out of everything else in the response: a
 //! page ends only when it is full of visible objects, at its deadline, or at the end of the prefix.
 
+mod ahead;
 mod describe;
 mod token;
 mod viewer;
 
+use enfilade_placement::BucketId;
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -21,6 +23,7 @@ use http::{HeaderMap, StatusCode};
 use s3s::{S3Error, S3Result};
 use serde::{Deserialize, Serialize};
 
+pub(crate) use self::ahead::Lookaheads;
 use self::viewer::Viewer;
 use crate::front::s3::{Backend, errors};
 use crate::store::remotes::{self, RemoteKind};
@@ -119,6 +122,29 @@ pub(crate) async fn page(
     })
 }
 
+/// The query with which a page begins.
+fn first_query(
+    backend: &Backend,
+    request: &SearchRequest,
+    bucket: BucketId,
+    limit: u32,
+) -> S3Result<SearchQuery> {
+    let from = match (&request.after, &request.key) {
+        (Some(token), _) => token::open(backend, bucket, token)?,
+        (None, Some(key)) => ObjectKey::new(bucket, key).row_prefix(),
+        (None, None) => RowPrefix::default(),
+    };
+    let (documents, now_ms) = (backend.view.documents(), backend.env.clock.wall_ms());
+    Ok(SearchQuery {
+        bucket,
+        prefix: request.key.as_ref().unwrap_or(&request.prefix).clone(),
+        from,
+        condition: condition(&documents, &request.expression, now_ms),
+        limit,
+        scanned_max: 0,
+    })
+}
+
 async fn collect(
     backend: &Backend,
     requester: Requester,
@@ -128,20 +154,7 @@ async fn collect(
     let viewer = Viewer::admit(backend, requester, request).await?;
     let (clock, bucket) = (&backend.env.clock, viewer.bucket().id);
     let deadline = clock.now() + PAGE_TIME;
-    let from = match (&request.after, &request.key) {
-        (Some(token), _) => token::open(backend, bucket, token)?,
-        (None, Some(key)) => ObjectKey::new(bucket, key).row_prefix(),
-        (None, None) => RowPrefix::default(),
-    };
-    let documents = backend.view.documents();
-    let mut query = SearchQuery {
-        bucket,
-        prefix: request.key.as_ref().unwrap_or(&request.prefix).clone(),
-        from,
-        condition: condition(&documents, &request.expression, clock.wall_ms()),
-        limit,
-        scanned_max: 0,
-    };
+    let mut query = first_query(backend, request, bucket, limit)?;
     let filter = compile(query.condition.clone()).await?;
     if filter.needs_level_3() && !backend.is_level_3() {
         return Err(errors::invalid_argument(NEEDS_LEVEL_3));
@@ -149,6 +162,10 @@ async fn collect(
     let is_wanted = |key: &String| {
         key.starts_with(&request.prefix) && request.key.as_ref().is_none_or(|one| one == key)
     };
+    let mut ahead = request
+        .after
+        .as_ref()
+        .and_then(|token| (backend.lookaheads).take(&continuation(request, token), clock.now()));
     let (mut objects, mut bytes) = (Vec::new(), 0);
     let next = loop {
         query.scanned_max = match request.key {
@@ -156,8 +173,11 @@ async fn collect(
             Some(_) => 1,
             None => viewer.pass().paced_piece().unwrap_or(u64::MAX),
         };
-        let found = backend.metadata.work().search(query.clone()).await;
-        let found = found.map_err(errors::metadata)?;
+        let (root, search) = (backend.view.root(), |query| {
+            backend.metadata.work().search(query)
+        });
+        let found = ahead.get_or_insert_default().page(&root, &query, search);
+        let found = found.await.map_err(errors::metadata)?;
         viewer.pass().charge(found.scanned).await;
         let mut last = None;
         for (key, record) in found.matches.iter().filter(|(key, _)| is_wanted(key)) {
@@ -186,12 +206,19 @@ async fn collect(
     };
     let next = next.map(|next| token::seal(backend, bucket, &next));
     let next = next.transpose()?;
+    if let Some((token, ahead)) = next.as_ref().zip(ahead) {
+        (backend.lookaheads).keep(continuation(request, token), clock.now(), ahead);
+    }
     let warnings = filter.warnings();
     Ok(SearchResults {
         objects,
         next,
         warnings,
     })
+}
+
+fn continuation(request: &SearchRequest, token: &str) -> ahead::Continuation {
+    [token, &request.prefix, &request.expression].map(str::to_owned)
 }
 
 /// Returns the size of the page.

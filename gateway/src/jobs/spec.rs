@@ -1,11 +1,13 @@
 //! The kinds of jobs and their parameters.
 
+use std::collections::BTreeSet;
+
 use enfilade_core::api::document::Documents;
 use enfilade_core::api::residency::RemoteId;
 use enfilade_core::api::root::RootView;
 use enfilade_core::api::search::Condition;
 use enfilade_core::api::work::{JobId, Queue};
-use enfilade_placement::BucketId;
+use enfilade_placement::{BucketId, VolumeId};
 use serde::{Deserialize, Serialize};
 
 use super::Shape;
@@ -161,6 +163,11 @@ pub enum JobSpec {
         /// The tier.
         tier: RemoteId,
     },
+    /// Moves the remaining blobs of sparse volumes into open ones. Requires level 3.
+    Merge {
+        /// The volumes.
+        volumes: BTreeSet<VolumeId>,
+    },
 }
 
 /// The direction of a [`JobSpec::Move`].
@@ -201,6 +208,7 @@ impl JobSpec {
             | Self::SpillPreview { .. }
             | Self::Watermarks
             | Self::Repack { .. }
+            | Self::Merge { .. }
             | Self::Safeguards => Shape::Single,
         })
     }
@@ -282,6 +290,7 @@ impl JobSpec {
             Self::Rules { .. } => "rules",
             Self::Audit { .. } | Self::Sample { .. } => "audit",
             Self::Repack { .. } => "repack",
+            Self::Merge { .. } => "merge",
             Self::Sweep { .. } => "sweep",
             Self::Recover { .. } => "recover",
             Self::Import { .. } | Self::ImportPreview { .. } => "import",
@@ -397,6 +406,7 @@ impl JobSpec {
                 condition: Some(condition),
                 ..
             } => format!("{subject} where {}", printable(&condition.expression)),
+            Self::Merge { volumes } => format!("{} sparse volumes", volumes.len()),
             _ => subject,
         }
     }

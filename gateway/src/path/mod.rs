@@ -40,9 +40,11 @@ use enfilade_core::api::key::ObjectKey;
 use enfilade_core::api::record::{Blob, Content};
 use enfilade_core::env::{Clock, Env};
 use enfilade_core::workers::Supervisor;
+use enfilade_placement::BlobId;
 use enfilade_placement::{DriveId, Generation, Volume, VolumeId, VolumeKind};
 use enfilade_query::select::Request;
 use enfilade_storage_node::api::error::ShardError;
+use enfilade_storage_node::api::read::{InventoryPage, InventoryRequest};
 use enfilade_storage_node::api::{Nodes, ShardAddress, ShardClient};
 use tokio_util::sync::CancellationToken;
 
@@ -246,6 +248,20 @@ impl DataPath {
         stripe: (shape::Shape, u32),
     ) -> bool {
         read::probe::is_complete(&self.inner, at, volume, stripe).await
+    }
+
+    /// Lists the blobs of one member of a volume.
+    pub(crate) async fn inventory(
+        &self,
+        volume: &Volume,
+        member: usize,
+        after: Option<BlobId>,
+        limit: u32,
+    ) -> Result<InventoryPage, ShardError> {
+        let (client, at) = self.inner.shard(volume, member)?;
+        client
+            .inventory(InventoryRequest { at, after, limit })
+            .await
     }
 
     /// Has the nodes evaluate `query` on the byte range `range`, which must be within the object.

@@ -10,7 +10,7 @@ use enfilade_core::api::command::KeyOp;
 use enfilade_core::api::extension::Amendment;
 use enfilade_core::api::heartbeat::{DriveHeartbeat, Heartbeat};
 use enfilade_core::api::key::ObjectKey;
-use enfilade_core::api::record::{Content, ObjectRecord};
+use enfilade_core::api::record::{Content, ObjectRecord, Place};
 use enfilade_core::api::root::RootCommand;
 use enfilade_core::api::work::JobId;
 use enfilade_core::env::Env;
@@ -95,6 +95,59 @@ async fn open_upload(client: &Client, mode: Mode, path: &str, parts: &[Bytes]) -
         upload.add(number, |part| part.body(bytes.clone())).await;
     }
     upload
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_merge_moves_the_blobs_of_its_volumes_and_no_others() {
+    let (cluster, client) = start().await;
+    let body = noise(PART, 1);
+    let volume = async |key: &str| {
+        let record = record(&cluster, key).await;
+        let blobs = record.content.in_record().unwrap().iter();
+        let extents = blobs.flat_map(|blob| match &blob.place {
+            Place::Striped { extents, .. } => extents.clone(),
+            Place::Inline => Vec::new(),
+        });
+        std::collections::BTreeSet::from_iter(extents.map(|extent| extent.volume))
+    };
+    client.put("data/old", body.clone()).await;
+    let volumes = volume("old").await;
+    for id in &volumes {
+        let old = cluster.gateway.view().root().volumes[id].clone();
+        let (volume, epoch, member, bytes) = (*id, old.epoch, 0, 1);
+        cluster
+            .apply(RootCommand::SealVolume { volume, epoch })
+            .await;
+        let epoch = cluster.gateway.view().root().volumes[id].epoch;
+        cluster
+            .apply(RootCommand::VolumeFenced {
+                volume,
+                epoch,
+                member,
+                bytes,
+            })
+            .await;
+        let (profile, members, violation) = (old.profile, old.members, true);
+        cluster
+            .apply(RootCommand::OpenVolume {
+                profile,
+                members,
+                violation,
+            })
+            .await;
+    }
+    client.put("data/new", body.clone()).await;
+    let (old, new) = (record(&cluster, "old").await, record(&cluster, "new").await);
+    let job = cluster
+        .job(JobSpec::Merge {
+            volumes: volumes.clone(),
+        })
+        .await;
+    assert_eq!((job.state, job.failed), (JobState::Done, 0), "{job:#?}");
+    assert!(volume("old").await.is_disjoint(&volumes));
+    assert_eq!(record(&cluster, "old").await.stamp, old.stamp);
+    assert_eq!(record(&cluster, "new").await, new);
+    assert!(client.get("data/old").await.body == body);
 }
 
 /// Starts a conversion, and returns when its command number `index` waits at the barrier.

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use crate::ids::{DriveId, EnclosureId};
 
 /// The machines of enclosures and the devices of drives. Unlisted ones share no hardware.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Hardware {
     machines: BTreeMap<EnclosureId, usize>,
     devices: BTreeMap<DriveId, usize>,

@@ -7,23 +7,55 @@ use std::collections::BTreeSet;
 
 use super::sites::Role;
 use super::state::{Rule, SourceDomain, State};
+use crate::choose::FILL_LIMIT_PERCENT;
 use crate::seed::SplitMix64;
 
 /// The sources tried per shard before a drive is left to indirect paths.
 const SOURCES: usize = 256;
 
-/// Mandatory moves that could not be planned.
+/// The outcome of the mandatory moves.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Backlog {
     /// Members for which there is no drive.
     pub(crate) unplaced: usize,
     /// Volumes with too few readable members to rebuild the lost ones.
     pub(crate) unreadable: usize,
+    /// Lost members that were placed.
+    pub(crate) rebuilt: usize,
+}
+
+/// The drives that take shards, by the bytes that they are to rebuild, and then the emptiest first.
+struct Rebuilders(BTreeSet<(u64, i64, u32)>);
+
+impl Rebuilders {
+    fn new(state: &State<'_>) -> Self {
+        let takes = |drive: &u32| state.sites.role(*drive) == Role::Takes;
+        let idle = |drive| (0, state.lacks(drive).saturating_neg(), drive);
+        Self(state.sites.all().filter(takes).map(idle).collect())
+    }
+
+    /// The least busy drive among those with the best spread, if one stays below the fill limit.
+    fn take(&mut self, state: &State<'_>, volume: usize, place: u32) -> Option<u32> {
+        let bytes = state.table.bytes[volume];
+        let fits = |drive: u32| {
+            let used = state.used[drive as usize].saturating_add(bytes);
+            used <= state.sites.room(drive, FILL_LIMIT_PERCENT)
+        };
+        let found = (0..state.limits(volume).enclosure).find_map(|near| {
+            let mut drives = self.0.iter().copied();
+            drives.find(|one| fits(one.2) && state.may_go(place, one.2, Rule::Near(near)))
+        })?;
+        let (rebuilt, order, drive) = self.0.take(&found)?;
+        self.0.insert((rebuilt + bytes.max(1), order, drive));
+        Some(drive)
+    }
 }
 
 /// Places vacant, lost and draining members, least redundant volumes first. Among those the largest
-/// come first, before small ones divide the space that they need.
-pub(crate) fn must_go(state: &mut State<'_>) -> Backlog {
+/// come first, before small ones divide the space that they need. With `divides`, all drives
+/// share the rebuilds, however full they are.
+pub(crate) fn must_go(state: &mut State<'_>, divides: bool) -> Backlog {
+    let mut rebuilders = divides.then(|| Rebuilders::new(state));
     let mut work: Vec<(i64, usize)> = Vec::new();
     let mut undone = Backlog::default();
     for volume in 0..state.table.len() {
@@ -59,10 +91,14 @@ pub(crate) fn must_go(state: &mut State<'_>) -> Backlog {
                     continue;
                 }
                 let place = state.table.place(volume, member);
-                match anywhere(state, volume, place) {
-                    Some(to) => state.put(place, to),
-                    None => undone.unplaced += 1,
-                }
+                let rebuilders = rebuilders.as_mut().filter(|_| role == Role::Lost);
+                let idle = rebuilders.and_then(|drives| drives.take(state, volume, place));
+                let Some(to) = idle.or_else(|| anywhere(state, volume, place)) else {
+                    undone.unplaced += 1;
+                    continue;
+                };
+                state.put(place, to);
+                undone.rebuilt += usize::from(role == Role::Lost);
             }
         }
     }

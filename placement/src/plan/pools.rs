@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::sites::Sites;
 use super::table::Table;
-use super::{Input, MOVE_LIMIT_PERCENT, Move, Plan, Summary, Violations, fill_range, spread};
+use super::{Aim, Input, MOVE_LIMIT_PERCENT, Move, Plan, Summary, Violations, fill_range, spread};
 use crate::choose::is_below_fill_limit;
 use crate::ids::{DriveId, EnclosureId, VolumeId};
 use crate::intent::enclosures_survived;
@@ -88,19 +88,41 @@ impl ShardBytes {
 pub fn plan<I: IntoIterator<Item = Volume>>(
     input: &Input<'_>,
     labels: &Labels,
+    bytes: ShardBytes,
+    volumes: impl Fn(PoolId) -> I,
+) -> Plan {
+    plan_for(Aim::LeastMovement, input, labels, bytes, volumes)
+}
+
+/// Like [`plan`], but a pool that has shards to rebuild divides them evenly among its drives, and
+/// leaves spread and balance to the next plan.
+pub fn plan_repair_first<I: IntoIterator<Item = Volume>>(
+    input: &Input<'_>,
+    labels: &Labels,
+    bytes: ShardBytes,
+    volumes: impl Fn(PoolId) -> I,
+) -> Plan {
+    plan_for(Aim::QuickRepair, input, labels, bytes, volumes)
+}
+
+fn plan_for<I: IntoIterator<Item = Volume>>(
+    aim: Aim,
+    input: &Input<'_>,
+    labels: &Labels,
     mut bytes: ShardBytes,
     volumes: impl Fn(PoolId) -> I,
 ) -> Plan {
     let pools = bytes.0.keys().copied();
     let labelled: Vec<PoolId> = pools.filter(|pool| *pool != PoolId::ANY).collect();
     if labelled.is_empty() {
-        return super::plan(input, volumes(PoolId::ANY));
+        return super::plan_for(aim, input, volumes(PoolId::ANY));
     }
     let sites = Sites::new(input);
     let before = bytes.fill_range(&sites);
     let mut plans = Vec::new();
     for pool in labelled {
         let planner = PoolPlanner {
+            aim,
             input,
             labels,
             bytes: &bytes,
@@ -112,7 +134,7 @@ pub fn plan<I: IntoIterator<Item = Volume>>(
         plans.push(plan);
     }
     let other = &bytes.added_to(input.other.clone(), Some(PoolId::ANY));
-    let last = super::plan(&Input { other, ..*input }, volumes(PoolId::ANY));
+    let last = super::plan_for(aim, &Input { other, ..*input }, volumes(PoolId::ANY));
     bytes.apply(&last.moves);
     plans.push(last);
     let after = bytes.fill_range(&sites);
@@ -124,6 +146,7 @@ pub fn plan<I: IntoIterator<Item = Volume>>(
 
 /// Plans the volumes of one labelled pool.
 struct PoolPlanner<'a, F> {
+    aim: Aim,
     input: &'a Input<'a>,
     labels: &'a Labels,
     bytes: &'a ShardBytes,
@@ -142,7 +165,7 @@ impl<I: IntoIterator<Item = Volume>, F: Fn() -> I> PoolPlanner<'_, F> {
             leaving: &(self.input.leaving | &foreign),
             ..*self.input
         };
-        let mut plan = super::plan(&within, (self.volumes)());
+        let mut plan = super::plan_for(self.aim, &within, (self.volumes)());
         // A full pool is no reason to refuse the drain of another pool's drive.
         if !drives().any(|id| self.admits(id) && self.input.leaving.contains(&id)) {
             plan.summary.overflow_bytes = 0;

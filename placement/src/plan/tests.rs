@@ -556,3 +556,45 @@ fn overfull_drives_are_not_relieved_by_letting_one_enclosure_lose_data() {
         assert_eq!(world.plan().summary.unplaced, 0, "{k}+{m}");
     }
 }
+
+#[test]
+fn a_quick_repair_uses_every_drive_and_the_next_plan_balances() {
+    for (enclosures, grows) in [(6, false), (8, false), (8, true), (20, true)] {
+        let mut world = World::new(profile(4, 2), GIB, 1);
+        for _ in 0..enclosures {
+            world.add(1, 6, DRIVE / 4);
+        }
+        world.close();
+        world.fill_to(70);
+        if grows {
+            world.add(1, 6, DRIVE / 4);
+        }
+        let lost = world.volumes.values().next().unwrap().members[0].unwrap();
+        world.topology.drives.get_mut(&lost).unwrap().state = DriveState::Failing;
+        let input = Input {
+            topology: &world.topology,
+            leaving: &world.leaving,
+            waiting: &BTreeMap::new(),
+            damaged: &BTreeSet::new(),
+            other: &BTreeMap::new(),
+            seed: 7,
+        };
+        let plan = plan_for(Aim::QuickRepair, &input, world.volumes.values());
+        assert!(plan.moves.iter().all(Move::is_rebuild));
+        let mut taken = BTreeMap::<DriveId, usize>::new();
+        for step in &plan.moves {
+            *taken.entry(step.to).or_default() += 1;
+        }
+        // With six enclosures, only that of the lost drive has no other member.
+        let drives = match enclosures {
+            6 => 5,
+            _ => world.topology.drives.len() - 1,
+        };
+        let (busiest, share) = (taken.values().max().unwrap(), plan.moves.len() / drives);
+        assert!(*busiest <= share * 3 / 2 + 1, "{enclosures}: {taken:?}");
+        assert_eq!(plan.summary.violations.1.enclosure, 0);
+        redundancy_never_falls(&world, &plan);
+        world.apply(&plan);
+        assert_eq!(settle(&mut world, "after the repair").rebuilt_bytes, 0);
+    }
+}

@@ -35,6 +35,7 @@ use crate::keyring::Custodian;
 use crate::local::LocalDrives;
 use crate::monitor::Monitor;
 use crate::signature::ReplayGuard;
+use crate::status::census::Census;
 use crate::status::inspect::Inspector;
 use crate::traffic::TrafficRecorder;
 use crate::{Enclosures, model};
@@ -92,6 +93,7 @@ pub struct Admin {
     pub activity: Arc<Activity>,
     pub(crate) traffic: TrafficRecorder,
     pub(crate) inspector: Inspector,
+    pub(crate) census: Census,
     pub(crate) monitor: Monitor,
     pub access: AdminAccess,
     pub(super) identities: Identities,
@@ -131,6 +133,7 @@ impl Admin {
             activity: Arc::new(Activity::new(Env::real().clock)),
             traffic: TrafficRecorder::start(admin.clone()),
             inspector: Inspector::new(&transport),
+            census: Census::default(),
             monitor: Monitor::start(admin.clone()),
             credentials,
             transport,

@@ -116,13 +116,15 @@ impl<'a> ClassReview<'a> {
         let count = drives.len().max(1) as u64;
         let capacity = drives.iter().map(|drive| drive.capacity / count);
         let full = capacity.sum::<u64>() / 100 * FILL_LIMIT_PERCENT;
-        let topology = &self.view.topology;
-        let per_drive =
-            durability::repair_rate(&self.view, topology) / durability::present(topology);
+        let all = durability::present(&self.view.topology)
+            .iter()
+            .sum::<usize>() as u64;
+        let speed = durability::RepairSpeed::of(&self.view).within(count, all);
+        let drives = Vec::from_iter(per_enclosure.into_values());
         Resources {
-            drives: per_enclosure.into_values().collect(),
+            rates: durability::RepairTimes::new(&self.view, speed, &drives, full).rates(&self.view),
+            drives,
             metadata: self.metadata_hosts(),
-            rates: durability::rates(&self.view, full, per_drive.saturating_mul(count)),
         }
     }
 

@@ -1,12 +1,14 @@
-//! Estimates durability from the configured failure rates and the measured repair rate.
+//! Estimates durability from the configured failure rates and the speed of repair.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use enfilade_core::api::root::RootView;
+use enfilade_host::limits::Limits;
 use enfilade_placement::durability::{self, Hardware, Layout, Rates};
 use enfilade_placement::liveness::{Shortfall, largest_loss};
+use enfilade_placement::plan::Plan;
 use enfilade_placement::replicas::tolerates;
-use enfilade_placement::{EnclosureId, Topology};
+use enfilade_placement::{DriveId, EnclosureId, Profile, Topology};
 
 use super::tally::Tally;
 use crate::model;
@@ -22,9 +24,11 @@ pub(crate) fn durability(
     hardware: &Hardware,
     tally: &Tally,
 ) -> model::Durability {
-    let repair_rate = repair_rate(view, topology);
+    let drives = present(topology);
     let all: u64 = tally.shards.values().map(|(_, bytes)| bytes).sum();
-    let rates = rates(view, all / present(topology), repair_rate);
+    let drive_bytes = all / drives.iter().sum::<usize>().max(1) as u64;
+    let times = RepairTimes::new(view, RepairSpeed::of(view), &drives, drive_bytes);
+    let rates = times.rates(view);
     let found = tally.layouts.durability(rates);
     let rounded = |nines: f64| (nines * 100.0).round() / 100.0;
     let groups: BTreeSet<_> = view.groups().map(|id| view.replicas_of(id)).collect();
@@ -45,33 +49,121 @@ pub(crate) fn durability(
         limited_by,
         drive_failures: rates.drive_a_year,
         enclosure_losses: rates.enclosure_a_year,
-        repair_rate,
+        repair_rate: times.rate,
         repair_measured: view.moves.repair_rate > 0,
         repair_hours: (rates.repair_hours * 1000.0).round() / 1000.0,
+        enclosure_repair_hours: (times.enclosure_hours * 1000.0).round() / 1000.0,
     }
 }
 
-/// The number of drives that are present, and at least 1.
-pub(super) fn present(topology: &Topology) -> u64 {
-    let drives = topology.drives.keys();
-    drives.filter(|id| topology.is_present(**id)).count().max(1) as u64
+/// The speed at which the scheduler rebuilds lost shards.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct RepairSpeed {
+    /// The rate of a drive that receives shards, and its limit, in bytes per second.
+    per_drive: u64,
+    ceiling: u64,
+    /// The most drives that receive at once.
+    drives_max: u64,
+    /// The rate of the whole cluster in recent rebuilds.
+    measured: Option<u64>,
 }
 
-/// The cluster's repair rate in bytes per second: as measured, or else as configured.
-pub(super) fn repair_rate(view: &RootView, topology: &Topology) -> u64 {
-    match view.moves.repair_rate {
-        0 => view.tuning.repair_rate.saturating_mul(present(topology)),
-        measured => measured,
+impl RepairSpeed {
+    pub(crate) fn of(view: &RootView) -> Self {
+        let limits = Limits::of_process();
+        let ceiling = view.tuning.pace_ceiling.max(limits.node.rebuild_rate.get());
+        Self {
+            per_drive: view.tuning.repair_rate.min(ceiling),
+            ceiling,
+            drives_max: u64::from(limits.meta.keeper.moves_at_once),
+            measured: Some(view.moves.repair_rate).filter(|rate| *rate > 0),
+        }
+    }
+
+    /// The same speed in a pool that has `count` of `all` drives.
+    pub(super) fn within(self, count: u64, all: u64) -> Self {
+        let share = |rate: u64| (rate / all.max(1)).saturating_mul(count);
+        Self {
+            measured: self.measured.map(share),
+            ..self
+        }
+    }
+
+    /// The rate at which this many drives rebuild together.
+    pub(crate) fn on(self, drives: u64) -> u64 {
+        let drives = drives.clamp(1, self.drives_max);
+        match self.measured {
+            Some(rate) => rate.clamp(1, self.ceiling.saturating_mul(drives)),
+            None => self.per_drive.saturating_mul(drives),
+        }
+    }
+
+    /// The seconds that a plan needs for its rebuilds. Its busiest drive ends last.
+    pub(crate) fn seconds(self, plan: &Plan) -> u64 {
+        let mut targets = BTreeMap::<DriveId, u64>::new();
+        for step in plan.moves.iter().filter(|step| step.is_rebuild()) {
+            *targets.entry(step.to).or_default() += step.bytes;
+        }
+        let together = (plan.summary.rebuilt_bytes).div_ceil(self.on(targets.len() as u64));
+        let busiest = targets.into_values().max().unwrap_or(0);
+        together.max(busiest.div_ceil(self.on(1)))
     }
 }
 
-/// The configured failure rates, and the time to rebuild a drive that holds `drive_bytes`.
-pub(super) fn rates(view: &RootView, drive_bytes: u64, repair_rate: u64) -> Rates {
-    Rates {
-        drive_a_year: f64::from(view.tuning.drive_failures) / 1e6,
-        enclosure_a_year: f64::from(view.tuning.enclosure_losses) / 1e6,
-        repair_hours: Rates::repair_hours(drive_bytes, repair_rate as f64, WAIT_HOURS),
+/// The time to rebuild a lost drive and a lost enclosure.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct RepairTimes {
+    /// The rate for a lost drive, in bytes per second.
+    rate: u64,
+    drive_hours: f64,
+    enclosure_hours: f64,
+}
+
+impl RepairTimes {
+    /// `drives` has the number of drives of each enclosure, which each hold `drive_bytes`.
+    pub(super) fn new(
+        view: &RootView,
+        speed: RepairSpeed,
+        drives: &[usize],
+        drive_bytes: u64,
+    ) -> Self {
+        let all = drives.iter().sum::<usize>() as u64;
+        let largest = drives.iter().copied().max().unwrap_or(1) as u64;
+        // If every enclosure has a member of each volume, a lost shard stays in its enclosure.
+        let width = view.profile.map_or(0, Profile::width);
+        let near = if drives.len() <= width { largest } else { all };
+        let rate = speed.on(near.saturating_sub(1));
+        let hours = |bytes, rate: u64| Rates::repair_hours(bytes, rate as f64, WAIT_HOURS);
+        let others = speed.on(all.saturating_sub(largest));
+        Self {
+            rate,
+            drive_hours: hours(drive_bytes, rate),
+            enclosure_hours: hours(drive_bytes.saturating_mul(largest), others),
+        }
     }
+
+    /// The configured failure rates, with the mean repair time of the losses that they cause.
+    pub(super) fn rates(self, view: &RootView) -> Rates {
+        let drive_a_year = f64::from(view.tuning.drive_failures) / 1e6;
+        let enclosure_a_year = f64::from(view.tuning.enclosure_losses) / 1e6;
+        let share = enclosure_a_year / (drive_a_year + enclosure_a_year).max(f64::MIN_POSITIVE);
+        Rates {
+            drive_a_year,
+            enclosure_a_year,
+            repair_hours: share * self.enclosure_hours + (1.0 - share) * self.drive_hours,
+        }
+    }
+}
+
+/// The number of present drives in each enclosure that has any.
+pub(super) fn present(topology: &Topology) -> Vec<usize> {
+    let mut counts = BTreeMap::<EnclosureId, usize>::new();
+    for drive in topology.drives.values() {
+        if topology.is_present(drive.id) {
+            *counts.entry(drive.enclosure).or_default() += 1;
+        }
+    }
+    counts.into_values().collect()
 }
 
 /// Describes the drives that share devices and the enclosures that share machines.
@@ -88,7 +180,7 @@ pub(super) fn shared_hardware(topology: &Topology, hardware: &Hardware) -> Vec<S
 
 /// Explains why a group tolerates fewer failures than the erasure code, if it does.
 fn weak_metadata(view: &RootView, hardware: &Hardware, replicas: &[EnclosureId]) -> Option<String> {
-    let m = view.profile.map_or(0, enfilade_placement::Profile::m);
+    let m = view.profile.map_or(0, Profile::m);
     match replicas.len() {
         1 => Some("the metadata has only 1 replica".to_owned()),
         count if tolerates(count) < m => Some(format!("the metadata has only {count} replicas")),

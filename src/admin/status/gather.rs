@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use anyhow::Result;
 use enfilade_core::api::MetadataClient;
-use enfilade_placement::VolumeId;
+use enfilade_placement::durability::Hardware;
+use enfilade_placement::{Topology, Volume};
 
 use super::tally::Tally;
 use crate::local::LocalDrives;
@@ -23,11 +24,16 @@ const SCAN_ATTEMPTS: usize = 3;
 const SAMPLES: usize = 10;
 const SAMPLE_PAUSE: Duration = Duration::from_millis(230);
 
+/// A table with this many sealed volumes is read in a few milliseconds.
+pub(crate) const FEW_VOLUMES: u64 = 2000;
+
 /// The level of detail for volumes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Volumes {
     /// Totals only; one page of volumes is in memory at a time.
     Sums,
+    /// Like `Sums` up to [`FEW_VOLUMES`], and no totals beyond.
+    SumsIfFew,
     /// Totals and every volume.
     All,
 }
@@ -89,29 +95,48 @@ async fn compare_drives(
     }
 }
 
+/// The totals over all volumes, which are also passed to `keep`.
+pub(super) async fn scan(
+    metadata: &dyn MetadataClient,
+    topology: &Topology,
+    hardware: &Hardware,
+    mut keep: impl FnMut(Vec<Volume>) + Send,
+) -> Result<Tally> {
+    let (mut tally, mut after) = (Tally::default(), None);
+    loop {
+        let page = metadata.all_volumes(after, PAGE).await?;
+        let Some(last) = page.last() else {
+            return Ok(tally);
+        };
+        after = Some(last.id);
+        for volume in &page {
+            tally.add(topology, hardware, volume);
+        }
+        keep(page);
+    }
+}
+
 async fn count_volumes(
     metadata: &dyn MetadataClient,
     processes: &[model::Process],
     wanted: Volumes,
     facts: &mut Facts,
 ) -> Result<()> {
+    if wanted == Volumes::SumsIfFew && facts.view.sealed_volumes > FEW_VOLUMES {
+        return Ok(());
+    }
     let hardware = facts.inspection.hardware();
     for _ in 0..SCAN_ATTEMPTS {
-        (facts.tally, facts.volumes) = (Tally::default(), Vec::new());
-        let effective = status::present_state(&facts.view, &facts.unreported, processes);
-        let mut after: Option<VolumeId> = None;
-        loop {
-            let page = metadata.all_volumes(after, PAGE).await?;
-            let Some(last) = page.last() else { break };
-            after = Some(last.id);
-            for volume in &page {
-                facts.tally.add(&effective.topology, &hardware, volume);
-            }
+        let mut volumes = Vec::new();
+        let keep = |page| {
             if wanted == Volumes::All {
-                facts.volumes.extend(page);
+                volumes.extend(page);
             }
-        }
+        };
+        let effective = status::present_state(&facts.view, &facts.unreported, processes);
+        let tally = scan(metadata, &effective.topology, &hardware, keep).await?;
         drop(effective);
+        (facts.tally, facts.volumes) = (tally, volumes);
         if facts.tally.is_known(&facts.view.topology) {
             break;
         }

@@ -51,6 +51,9 @@ pub struct SettingsSetArgs {
     /// Age in days at which inline objects move from the metadata devices into volumes, or `off`.
     #[arg(long, value_name = "DAYS", value_parser = InlineDays::parse)]
     pub(crate) inline_days: Option<InlineDays>,
+    /// Tier that gets a copy of the saved metadata changes, or `off`.
+    #[arg(long, value_name = "TIER")]
+    pub(crate) backup_tier: Option<String>,
     #[command(flatten)]
     pub admin: AdminArgs,
 }
@@ -68,6 +71,7 @@ pub(crate) async fn run(command: &SettingsCommand) -> Result<()> {
                 pace_ceiling: args.pace_ceiling.map(ByteSize::get),
                 lifecycle_day_seconds: args.lifecycle_day,
                 inline_days: args.inline_days,
+                backup_tier: args.backup_tier.clone(),
             };
             let set: Tuning = client(&args.admin)?.post(ROUTE, &wanted).await?;
             print(&args.admin, &set, || format_settings(&set))
@@ -98,8 +102,10 @@ fn format_settings(tuning: &Tuning) -> String {
         ("lifecycle day", humantime::format_duration(day).to_string()),
         ("move inline objects", inline),
     ];
+    let tier = (tuning.backup_tier.clone()).map(|name| ("backup tier", name));
     lines
         .iter()
+        .chain(&tier)
         .map(|(name, value)| format!("{name:<24} {value}\n"))
         .collect()
 }

@@ -129,7 +129,7 @@ pub(crate) fn format_plan(plan: &Plan) -> String {
         "time",
         plan.seconds
             .map_or("unknown (no rate measured yet)".to_owned(), |seconds| {
-                format!("{} at the current {}/s", time(seconds), bytes(plan.rate))
+                format!("{} at {}/s", time(seconds), bytes(plan.rate))
             }),
     );
     line("volumes to seal", plan.seals.to_string());

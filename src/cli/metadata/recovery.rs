@@ -79,6 +79,8 @@ async fn finish(args: &RestoreFinishArgs) -> Result<()> {
 
 fn text(recovery: &Recovery) -> String {
     let (told, drives) = (recovery.drives_told, recovery.drives);
+    let time = std::time::UNIX_EPOCH + std::time::Duration::from_secs(recovery.backup_time);
+    let time = humantime::format_rfc3339_seconds(time);
     match recovery.kept_seconds {
         Some(0) => "recovery is complete: the cluster accepts writes\n\
                     unreferenced data is freed once every shard has been compared\n"
@@ -88,8 +90,22 @@ fn text(recovery: &Recovery) -> String {
              unreferenced data stays on the drives for another {}\n",
             duration(seconds)
         ),
+        None if !recovery.awaited.is_empty() => {
+            let awaited = Vec::from_iter(recovery.awaited.iter().map(u32::to_string)).join(", ");
+            format!(
+                "the cluster is recovering: it waits for the saved partitions of enclosures {awaited}\n\
+                 start them, or give one up with `enfilade enclosure out ID`\n"
+            )
+        }
+        None if recovery.loading => {
+            "the cluster is recovering: the nodes are loading the partitions\n\
+             if their logs show no progress, some keys have no saved state on any running node: \
+             start the other nodes, or restore an earlier time or a full backup\n"
+                .to_owned()
+        }
         None if recovery.state == "recovering" => format!(
             "the cluster is recovering: it is read-only and garbage collection is paused\n\
+             the metadata is that of {time}\n\
              {told} of {drives} drives have reported their shards\n\
              list data newer than the backup with --newer and lost data with --gone, then run \
              `enfilade meta restore finish`\n"

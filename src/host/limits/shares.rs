@@ -4,7 +4,7 @@ use enfilade_placement::units::ByteSize;
 
 use super::Limits;
 
-/// The memory for which the components' own defaults are made, and the bound of a node (P9).
+/// The memory for which the components' own defaults are made, and within which a node stays (P9).
 pub(super) const BASE: u64 = 1 << 30;
 
 /// Each gateway budget gets this fraction of the memory above [`BASE`].
@@ -13,9 +13,15 @@ const BUDGET_MAX: u64 = 4 << 30;
 pub(super) const WRITE_BUDGET_MIN: u64 = 32 << 20;
 pub(super) const READ_BUDGET_MIN: u64 = 16 << 20;
 
-/// The buffer pool's fraction of that memory. Its maximum keeps a node within [`BASE`].
+/// The buffer pool's fraction of that memory. Its maximum keeps a child within [`BASE`].
 const POOL_SHARE: u64 = 64;
 const POOL_MAX: u64 = 128 << 20;
+
+/// The fractions of that memory for a node's caches and repairs, each with its largest default.
+const META_CACHE: (u64, u64) = (32, 8 << 30);
+const INDEX_CACHE: (u64, u64) = (64, 4 << 30);
+const LOG_CACHE: (u64, u64) = (512, 128 << 20);
+const REPAIRS: (u64, u64) = (128, 256 << 20);
 
 /// The form of a process, as far as it affects the defaults.
 #[derive(Debug, Clone, Copy)]
@@ -26,13 +32,15 @@ pub enum Deployment {
     Embedded,
     /// The gateway of a cluster whose enclosures are this many child processes.
     Parent(u64),
+    /// One of those children. They share the machine, so its memory does not raise their caches.
+    Child,
 }
 
 impl Deployment {
     /// The part of the `available` memory that is left for this process.
     pub(super) fn own_memory(self, available: u64) -> u64 {
         match self {
-            Self::Alone | Self::Embedded => available,
+            Self::Alone | Self::Embedded | Self::Child => available,
             // Children that cannot all reach their bound are no reason to starve the gateway.
             Self::Parent(children) => {
                 let left = available.saturating_sub(children.saturating_mul(BASE));
@@ -60,6 +68,17 @@ impl Deployment {
             node.node_reads = node.node_reads.max(ByteSize::bytes(path.read_budget));
         }
         limits.buffer_pool = (limits.buffer_pool + spare / POOL_SHARE).min(POOL_MAX);
+        if !matches!(self, Self::Child) {
+            let raised = |base: u64, (share, most): (u64, u64)| (base + spare / share).min(most);
+            let raise = |size: &mut usize, by| {
+                *size = usize::try_from(raised(*size as u64, by)).unwrap_or(*size);
+            };
+            let Limits { meta, node, .. } = &mut limits;
+            raise(&mut meta.storage.block_cache, META_CACHE);
+            raise(&mut meta.raft.cache_bytes, LOG_CACHE);
+            node.index_cache = ByteSize::bytes(raised(node.index_cache.get(), INDEX_CACHE));
+            node.repair_memory = ByteSize::bytes(raised(node.repair_memory.get(), REPAIRS));
+        }
         limits
     }
 }
@@ -118,5 +137,19 @@ mod tests {
         assert_eq!(queues(Deployment::Embedded, 9 << 10), [672, 576]);
         let alone = queues(Deployment::Alone, 9 << 10);
         assert_eq!(alone, queues(Deployment::Embedded, 1024));
+    }
+
+    #[test]
+    fn the_caches_of_a_node_follow_its_memory_unless_it_shares_the_machine() {
+        let caches = |deployment, mib| {
+            let Limits { meta, node, .. } = limits(deployment, mib, &[]);
+            let (blocks, log) = (meta.storage.block_cache, meta.raft.cache_bytes);
+            let (index, repairs) = (node.index_cache.get(), node.repair_memory.get());
+            [blocks as u64, log as u64, index, repairs].map(|bytes| bytes >> 20)
+        };
+        assert_eq!(caches(Deployment::Alone, 1024), [64, 16, 64, 32]);
+        assert_eq!(caches(Deployment::Alone, 17 << 10), [576, 48, 320, 160]);
+        assert_eq!(caches(Deployment::Alone, 1 << 30), [8192, 128, 4096, 256]);
+        assert_eq!(caches(Deployment::Child, 17 << 10), [64, 16, 64, 32]);
     }
 }

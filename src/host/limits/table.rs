@@ -35,7 +35,8 @@ impl Setting {
     pub(super) fn default_text(&self) -> String {
         match self.name {
             "memory" => "detected".to_owned(),
-            "buffer_pool" | "write_budget" | "read_budget" => "a share of `memory`".to_owned(),
+            "buffer_pool" | "write_budget" | "read_budget" | "meta_cache" | "meta_log_cache"
+            | "index_cache" | "repair_memory" => "a share of `memory`".to_owned(),
             _ => self.unit.show(self.default_amount()),
         }
     }
@@ -75,7 +76,7 @@ pub(super) const SETTINGS: &[Setting] = &[
         name: "meta_log_cache",
         unit: Unit::Size,
         bounds: (MIB, GIB),
-        note: "cache of recent Raft log entries, per metadata group in the process",
+        note: "cache of recent Raft log entries, shared by all metadata groups",
         field: |limits| &mut limits.meta.raft.cache_bytes,
     },
     Setting {
@@ -158,8 +159,8 @@ pub(super) const SETTINGS: &[Setting] = &[
     Setting {
         name: "moves_at_once",
         unit: Unit::Count,
-        bounds: (1, 64),
-        note: "concurrent shard moves per process; repairs have a separate, equal limit",
+        bounds: (1, 1024),
+        note: "most shard moves per node, at one per drive; repairs have the same limit",
         field: |limits| &mut limits.node.moves_at_once,
     },
     Setting {

@@ -1,8 +1,8 @@
 //! The backups on drives: their folders, their sizes and their rotation. Everything here blocks.
 //!
 //! A drive holds `meta-backups/backup-MILLISECONDS` for each verified backup, and
-//! `meta-backups/partial` while one is being written. Other entries belong to the operator: they
-//! count as used space and are never removed.
+//! `meta-backups/partial` while one is being written. Other entries count as used space, and are
+//! never removed here.
 
 use std::cmp::Reverse;
 use std::fs;
@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, anyhow};
 use enfilade_admin::status::duration;
-use enfilade_cluster::backup::{self, BackupError, Manifest};
+use enfilade_cluster::backup::{self, BackupError, Manifest, SavedRoot};
 use enfilade_core::env::Env;
 use enfilade_host::settings::NodeConfig;
 use enfilade_host::shell;
@@ -74,6 +74,17 @@ pub(super) fn in_stores(stores: &[PathBuf], cluster: ClusterId) -> Vec<Backup> {
 pub(crate) fn list(drives: &[PathBuf], cluster: ClusterId) -> Vec<Backup> {
     let stores: Vec<PathBuf> = drives.iter().map(|drive| drive.join(BACKUPS)).collect();
     in_stores(&stores, cluster)
+}
+
+/// The newest root state among the changes that were saved up to a time: below `folder`, or else on
+/// some drives. The drives need not be served.
+pub(crate) fn newest_changes(
+    cluster: ClusterId,
+    (folder, drives): (Option<&Path>, &[PathBuf]),
+    until_ms: u64,
+) -> Result<Option<SavedRoot>> {
+    let stores: Vec<PathBuf> = drives.iter().map(|drive| drive.join(BACKUPS)).collect();
+    Ok(SavedRoot::newest(cluster, (folder, &stores), until_ms)?)
 }
 
 /// The drive folders found in the given shelf folders.
@@ -186,13 +197,22 @@ pub(crate) fn with_restore_steps(
         ),
     };
     let target = shell::quote(target);
+    let changes = newest_changes(cluster, (None, drives), u64::MAX)
+        .ok()
+        .flatten();
+    let changes = changes.map_or_else(String::new, |root| {
+        let age = duration(Env::real().clock.wall_ms().saturating_sub(root.saved_ms) / 1000);
+        format!(
+            "To lose less, use --latest in place of the folder: the saved changes are {age} old.\n"
+        )
+    });
     anyhow!(
         "{error:#}\n\
          If the metadata is lost or corrupt, restore a backup. Objects written after it are lost \
          from their buckets.\n\
          {found}\n  \
          enfilade meta restore {folder} {flag} {target} --replace {cluster}\n\
-         Then start the cluster, check `enfilade meta restore status`, and run \
+         {changes}Then start the cluster, check `enfilade meta restore status`, and run \
          `enfilade meta restore finish`."
     )
 }

@@ -5,8 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
+use enfilade_admin::api::routes::Admin;
 use enfilade_admin::backups::{self as summary, chosen, metrics};
 use enfilade_cluster::backup;
+use enfilade_cluster::server::MetadataService;
 use enfilade_core::api::MetadataClient;
 use enfilade_core::api::root::RootView;
 use enfilade_core::env::{self, Env};
@@ -19,8 +21,8 @@ use tokio::task::JoinError;
 use tokio_util::sync::CancellationToken;
 
 use super::catalog::{self, Backup, Retention};
-use super::journal;
 use super::writer::{NoSpace, Store};
+use super::{changes, journal};
 use crate::role::drives::Node;
 
 /// The delay before the first backup, so that the other enclosures have attached their drives.
@@ -38,6 +40,15 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(2);
 /// The enclosures of one process take turns: a metadata replica serves few exports at a time.
 static TURN: Mutex<()> = Mutex::const_new(());
 
+/// The metadata replicas of the process, whose changes the enclosure saves.
+#[derive(Clone)]
+pub(crate) struct Replicas {
+    pub(crate) admin: Arc<Admin>,
+    pub(crate) service: MetadataService,
+    /// Whether all enclosures of the cluster are in this process.
+    pub(crate) is_shared: bool,
+}
+
 /// The supervised workers that keep backups and the move journal on the drives of one enclosure.
 pub(crate) struct Scheduler {
     enclosure: EnclosureId,
@@ -52,6 +63,7 @@ impl Scheduler {
         node: &Node,
         metadata: &Arc<dyn MetadataClient>,
         config: BackupConfig,
+        replicas: Option<Replicas>,
     ) -> Self {
         let stop = CancellationToken::new();
         let env = Env::real();
@@ -64,6 +76,19 @@ impl Scheduler {
             stop: stop.clone(),
         };
         workers.spawn("move_journal", move || journal.clone().run());
+        if let Some(replicas) = replicas {
+            let changes = changes::Workers {
+                env: env.clone(),
+                admin: replicas.admin,
+                service: replicas.service,
+                node: Arc::clone(node.service()),
+                view: node.view(),
+                config,
+                is_shared: replicas.is_shared,
+                stop: stop.clone(),
+            };
+            changes.spawn(&workers);
+        }
         let worker = Worker {
             node: Arc::clone(node.service()),
             metadata: Arc::clone(metadata),
@@ -151,7 +176,7 @@ impl Worker {
         let requested_ms = *summary::requested().borrow();
         // A request is served even if the schedule is off.
         let unscheduled = (requested_ms > 0 && !view.is_recovering()).then_some(Duration::MAX);
-        let Some(interval) = self.interval(&view).or(unscheduled) else {
+        let Some(interval) = self.interval(&view, &backups).or(unscheduled) else {
             return;
         };
         let is_recent = |backup: &Backup| {
@@ -190,8 +215,10 @@ impl Worker {
     }
 
     /// The interval in force; none if backups are off, or the cluster is recovering.
-    fn interval(&self, view: &RootView) -> Option<Duration> {
-        self.config.interval.0.filter(|_| !view.is_recovering())
+    fn interval(&self, view: &RootView, backups: &[Backup]) -> Option<Duration> {
+        let stretch = summary::changes::stretch(view, backups.first().map_or(0, Backup::bytes));
+        let interval = self.config.interval.0.filter(|_| !view.is_recovering());
+        interval.map(|interval| interval.saturating_mul(stretch))
     }
 
     /// Lists the backups on the drives, and publishes the time of the newest.
@@ -202,9 +229,12 @@ impl Worker {
         if self.stop.is_cancelled() {
             return backups;
         }
+        let interval = self.interval(view, &backups);
         summary::publish(summary::Report {
+            rolls_forward: interval > self.config.interval.0,
+            changes: None,
             enclosure: identity.enclosure.get(),
-            interval_seconds: self.interval(view).map(|interval| interval.as_secs()),
+            interval_seconds: interval.map(|interval| interval.as_secs()),
             newest_time: backups.first().map(|one| one.manifest.begun_ms / 1000),
             newest_ms: backups.first().map(|one| one.manifest.begun_ms),
         });

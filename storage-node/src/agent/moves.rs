@@ -10,7 +10,7 @@ mod claims;
 mod copy;
 mod superseded;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
@@ -21,7 +21,7 @@ use enfilade_core::api::moves::{Flip, Intent, Reason, Stage, may_move};
 use enfilade_core::api::qos::BuiltIn;
 use enfilade_core::api::root::{LedgerRange, RootCommand, RootRefusal, RootReply};
 use enfilade_core::bugs::Bug;
-use enfilade_placement::{IntentId, Volume, VolumeState};
+use enfilade_placement::{DriveId, IntentId, Volume, VolumeState};
 use tokio::task::{AbortHandle, JoinSet};
 
 pub(super) use self::claims::{Claims, drop_left, drop_retired};
@@ -40,6 +40,9 @@ const AGAIN_MAX: Duration = Duration::from_secs(60);
 /// again.
 const TRIES: u32 = 6;
 
+/// While a node runs fewer moves than this, a drive may have more than one.
+const FEW_MOVES: usize = 4;
+
 /// The next retry time and the failure count of each deferred intent.
 type RetrySchedule = BTreeMap<IntentId, (Duration, u32)>;
 
@@ -47,6 +50,7 @@ type RetrySchedule = BTreeMap<IntentId, (Duration, u32)>;
 struct MoveTask {
     task: AbortHandle,
     reason: Reason,
+    drive: DriveId,
     /// Whether the shard is still being built. After the flip, the task may wait ten minutes for
     /// reads of dead blobs to finish.
     makes: Arc<AtomicBool>,
@@ -117,7 +121,7 @@ pub(super) async fn carry_out(context: Arc<Context>) {
                 continue;
             }
             let tries = tried.map_or(0, |(_, tries)| tries);
-            let (reason, stage) = (intent.reason, intent.stage);
+            let (reason, stage, drive) = (intent.reason, intent.stage, intent.to);
             let (context, rebuild) = (Arc::clone(&context), Arc::clone(&rebuild));
             let makes = Arc::new(AtomicBool::new(stage == Stage::Make));
             let flag = Arc::clone(&makes);
@@ -133,12 +137,23 @@ pub(super) async fn carry_out(context: Arc<Context>) {
             let one = MoveTask {
                 task,
                 reason,
+                drive,
                 makes,
             };
             running.insert(id, one);
         }
+        share_drives(&context, &running);
     }
     work.shutdown().await;
+}
+
+/// Lets the moves other than repairs keep as much in flight as their drives can take.
+fn share_drives(context: &Context, running: &BTreeMap<IntentId, MoveTask>) {
+    let moves = running.values().filter(|one| one.reason != Reason::Repair);
+    let drives: BTreeSet<DriveId> = moves.map(|one| one.drive).collect();
+    if !drives.is_empty() {
+        context.node.host().share.set_drives(drives.len());
+    }
 }
 
 /// Whether another intent may start. Repairs and other moves have separate limits, and intents in
@@ -148,7 +163,12 @@ fn has_room(running: &BTreeMap<IntentId, MoveTask>, intent: &Intent, settings: &
     let same =
         |one: &&MoveTask| one.makes.load(Relaxed) && repairs(one.reason) == repairs(intent.reason);
     let count = running.values().filter(same).count();
-    intent.stage == Stage::Check || count < settings.moves_at_once as usize
+    let is_idle = running
+        .values()
+        .filter(same)
+        .all(|one| one.drive != intent.to);
+    intent.stage == Stage::Check
+        || (count < settings.moves_at_once as usize && (is_idle || count < FEW_MOVES))
 }
 
 /// The intents that target local drives, most urgent first.
@@ -378,7 +398,7 @@ fn pace(reason: Reason, settings: &Settings) -> TrafficClass {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use enfilade_placement::{DriveId, VolumeId};
+    use enfilade_placement::VolumeId;
 
     #[tokio::test(start_paused = true)]
     async fn a_shard_that_is_made_and_waits_for_reads_to_end_takes_no_place() {
@@ -400,11 +420,40 @@ mod tests {
         let one = MoveTask {
             task: tokio::spawn(async {}).abort_handle(),
             reason: Reason::Repair,
+            drive: intent.to,
             makes: Arc::clone(&makes),
         };
         let running = BTreeMap::from([(IntentId::new(1), one)]);
         assert!(!has_room(&running, &intent, &settings));
         makes.store(false, Relaxed);
         assert!(has_room(&running, &intent, &settings));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn every_drive_of_a_full_node_receives_at_once() {
+        let mut running = BTreeMap::new();
+        for number in 0..48 {
+            let intent = Intent {
+                id: IntentId::new(number),
+                volume: VolumeId::new(number),
+                member: 0,
+                from: None,
+                to: DriveId::new(u128::from(number % 24)),
+                reason: Reason::Repair,
+                stage: Stage::Make,
+                suspects: Vec::new(),
+            };
+            if has_room(&running, &intent, &Settings::default()) {
+                let one = MoveTask {
+                    task: tokio::spawn(async {}).abort_handle(),
+                    reason: intent.reason,
+                    drive: intent.to,
+                    makes: Arc::new(AtomicBool::new(true)),
+                };
+                running.insert(intent.id, one);
+            }
+        }
+        let drives: BTreeSet<DriveId> = running.values().map(|one| one.drive).collect();
+        assert_eq!((running.len(), drives.len()), (24, 24));
     }
 }

@@ -24,6 +24,7 @@ mod scrub;
 mod space;
 pub(crate) mod throttle;
 mod unlogged;
+mod unmarked;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -229,6 +230,8 @@ pub(crate) struct Shard {
     /// Whether the shard has had known corruption since the drive was opened. It is set before the
     /// index is updated, so readers can skip the lookup while it is clear.
     spoilt: AtomicBool,
+    /// The result of the last search for blobs without a commit mark.
+    unmarked: Mutex<Option<unmarked::Search>>,
 }
 
 impl Shard {
@@ -237,6 +240,7 @@ impl Shard {
             log: Mutex::new(log),
             unpunched: Mutex::default(),
             spoilt: AtomicBool::new(false),
+            unmarked: Mutex::default(),
         })
     }
 

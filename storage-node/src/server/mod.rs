@@ -23,9 +23,7 @@ use parking_lot::{Mutex, RwLock};
 use self::volumes::Volumes;
 use crate::api::append::{AppendAck, AppendHeader, AppendRequest};
 use crate::api::error::ShardError;
-use crate::api::read::{
-    Completeness, FragmentFault, InventoryPage, InventoryRequest, ReadRequest, Verifier,
-};
+use crate::api::read::{FragmentFault, InventoryPage, InventoryRequest, ReadRequest, Verifier};
 use crate::api::{Cause, ShardAddress};
 use crate::engine::{Admission, Append, Blocks, Engine, EngineError, ShardKey, TrafficClass};
 use crate::host::{Host, Lease};

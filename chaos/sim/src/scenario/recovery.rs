@@ -65,11 +65,17 @@ impl Scenario {
             self.idle(GRACE).await;
             self.wait(8).await;
         }
-        let (hosts, first) = (self.hosts(), Host(1));
+        let rolls_forward = self.save_changes().await?;
+        let (hosts, first) = (self.hosts(), rolls_forward.unwrap_or(Host(1)));
         join_all(hosts.iter().map(|host| self.world.power_off(*host))).await;
         self.occur(Item::Restore, first);
-        let config = &self.world.process(first).config;
-        enfilade::simulation::restore(Path::new(BACKUP), config).await?;
+        let process = self.world.process(first);
+        if rolls_forward.is_some() {
+            let drives = Vec::from_iter(process.drives.iter().map(|drive| drive.folder.clone()));
+            enfilade::simulation::roll_forward(&process.config, &drives).await?;
+        } else {
+            enfilade::simulation::restore(Path::new(BACKUP), &process.config).await?;
+        }
         self.world.monitor.replace(Monitor::default());
         self.world.start(first).await;
         self.within(30, async || Admin(first).get("restore").await)
@@ -85,6 +91,21 @@ impl Scenario {
         }
         self.rest().await?;
         self.audit(Host::GATEWAY).await
+    }
+
+    /// For every other seed at level 3, waits until all changes are saved, and returns the leader of
+    /// the root group.
+    async fn save_changes(&self) -> Result<Option<Host>> {
+        let saves = !ADMIN.get("status").await?["backups"]["changes_age_seconds"].is_null();
+        if !saves || self.plan.seed.is_multiple_of(2) {
+            return Ok(None);
+        }
+        self.rest().await?;
+        sleep(15 * SECOND).await;
+        let leader = ADMIN.list("groups").await?[0]["leader"].as_u64();
+        Ok(Some(Host(
+            leader.context("the root group has no leader")?.try_into()?,
+        )))
     }
 
     async fn move_everything(&self) -> Result<()> {

@@ -28,7 +28,7 @@ pub(crate) struct SimDrive {
     pub(crate) id: DriveId,
     pub(crate) memory: MemoryDrive,
     pub(crate) capacity: u64,
-    backups: PathBuf,
+    pub(crate) folder: PathBuf,
     state: Arc<State>,
 }
 
@@ -62,13 +62,12 @@ impl SimDrive {
         };
         superblock::store(&memory, &superblock)?;
         std::fs::create_dir_all(&folder)?;
-        let (backups, state) = (folder.join("meta-backups"), Arc::default());
         Ok(Self {
             id,
             memory,
             capacity,
-            backups,
-            state,
+            folder,
+            state: Arc::default(),
         })
     }
 
@@ -185,7 +184,7 @@ impl Drive for SimDrive {
     }
 
     fn backup_folder(&self) -> Option<PathBuf> {
-        Some(self.backups.clone())
+        Some(self.folder.join("meta-backups"))
     }
 
     fn index_folder(&self) -> Option<PathBuf> {

@@ -21,6 +21,7 @@ pub mod journal;
 pub mod key;
 mod ledger;
 pub mod level;
+pub mod loading;
 #[cfg(any(test, feature = "test-util"))]
 pub mod memory;
 pub mod moves;
@@ -130,6 +131,12 @@ pub trait MetadataClient: Send + Sync + 'static {
     /// Looks up a blob in the record or part that references it. `None` if it is unreferenced:
     /// either dead, or not yet committed by its writer. The lookup has no side effects.
     async fn blob(&self, at: &ObjectKey, blob: BlobId) -> Result<Option<Blob>>;
+
+    /// Like [`Self::blob`] for many blobs, in their order. From level 3 it takes one request per
+    /// bucket and partition.
+    async fn references(&self, blobs: &[(ObjectKey, BlobId)]) -> Result<Vec<Option<Blob>>> {
+        each_reference(self, blobs).await
+    }
 
     /// Lists one page of a bucket's keys, in byte order.
     async fn list(&self, bucket: BucketId, query: ListQuery) -> Result<ListPage>;
@@ -289,6 +296,11 @@ pub trait MetadataClient: Send + Sync + 'static {
         Err(MetadataError::Invalid("export is not supported".to_owned()))
     }
 
+    /// Returns the plan of a restore whose partitions the nodes load, if there was one.
+    async fn loading(&self) -> Result<Option<loading::Loading>> {
+        Ok(None)
+    }
+
     /// Lists, in order, the shards that nodes have reported since a restore, with their drives.
     async fn found_shards(&self, _query: FoundQuery) -> Result<Vec<(DriveId, FoundShard)>> {
         Ok(Vec::new())
@@ -326,4 +338,18 @@ pub(crate) async fn upload_from_parts(
         };
         (record, Extensions::default())
     }))
+}
+
+/// Implements [`MetadataClient::references`] with a request for each blob.
+pub(crate) async fn each_reference(
+    client: &(impl MetadataClient + ?Sized),
+    blobs: &[(ObjectKey, BlobId)],
+) -> Result<Vec<Option<Blob>>> {
+    const AT_ONCE: usize = 32;
+    let mut found = Vec::with_capacity(blobs.len());
+    for some in blobs.chunks(AT_ONCE) {
+        let lookups = Vec::from_iter(some.iter().map(|(at, blob)| client.blob(at, *blob)));
+        found.extend(futures::future::try_join_all(lookups).await?);
+    }
+    Ok(found)
 }

@@ -428,6 +428,15 @@ pub enum RootCommand {
         /// All its enclosures, from the head.
         enclosures: Vec<EnclosureId>,
     },
+    /// Reports the partitions that a node can load after a restore. Idempotent (PROTOCOLS 9).
+    OfferPartitions {
+        /// The node.
+        enclosure: EnclosureId,
+        /// Some of its offers.
+        offers: Vec<super::loading::Offer>,
+        /// Whether it has no others.
+        complete: bool,
+    },
 }
 
 impl RootCommand {
@@ -441,6 +450,7 @@ impl RootCommand {
             Self::EndRetention
             | Self::SkipBucketIds(_)
             | Self::RenewBucket { .. }
+            | Self::OfferPartitions { .. }
             | Self::OrderChain { .. } => Level::THIRD,
             _ => Level::FIRST,
         }

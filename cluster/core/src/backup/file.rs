@@ -64,6 +64,23 @@ impl Writer {
         Ok(writer)
     }
 
+    /// Continues a file that has this many frames. The length and the digest count from here.
+    pub fn append(path: &Path, frames: u64) -> Result<Self, BackupError> {
+        let file = OpenOptions::new().append(true).open(path);
+        Ok(Self {
+            path: path.to_owned(),
+            file: BufWriter::new(file.map_err(BackupError::io(path))?),
+            frames,
+            bytes: 0,
+            digest: Digest::new(CrcAlgorithm::Crc64Nvme),
+        })
+    }
+
+    /// The number of frames so far.
+    pub const fn frames(&self) -> u64 {
+        self.frames
+    }
+
     fn write(&mut self, bytes: &[u8]) -> Result<(), BackupError> {
         self.digest.update(bytes);
         self.bytes += bytes.len() as u64;
@@ -87,7 +104,7 @@ impl Writer {
     }
 
     /// The length so far.
-    pub(super) const fn bytes(&self) -> u64 {
+    pub const fn bytes(&self) -> u64 {
         self.bytes
     }
 
@@ -107,10 +124,43 @@ impl Writer {
     }
 }
 
+/// A file, or a folder that holds it in pieces which are named `0`, `1` and so on.
+struct Pieces {
+    piece: File,
+    /// The folder, and the number of the next piece.
+    rest: Option<(PathBuf, u64)>,
+}
+
+impl Pieces {
+    fn open(path: &Path) -> io::Result<Self> {
+        let rest = path.is_dir().then(|| (path.to_owned(), 1));
+        let piece = match rest {
+            Some(_) => File::open(path.join("0"))?,
+            None => File::open(path)?,
+        };
+        Ok(Self { piece, rest })
+    }
+}
+
+impl io::Read for Pieces {
+    fn read(&mut self, bytes: &mut [u8]) -> io::Result<usize> {
+        loop {
+            let (read, rest) = (self.piece.read(bytes)?, self.rest.as_mut());
+            let Some((folder, next)) = rest.filter(|_| read == 0 && !bytes.is_empty()) else {
+                return Ok(read);
+            };
+            match File::open(folder.join(next.to_string())) {
+                Err(error) if error.kind() == ErrorKind::NotFound => return Ok(0),
+                piece => (self.piece, *next) = (piece?, *next + 1),
+            }
+        }
+    }
+}
+
 /// A file that is being read.
 pub(super) struct Reader {
     path: PathBuf,
-    file: BufReader<File>,
+    file: BufReader<Pieces>,
     frames: u64,
     bytes: u64,
     digest: Digest,
@@ -119,7 +169,7 @@ pub(super) struct Reader {
 impl Reader {
     /// Opens a file that a program of this or an earlier version wrote.
     pub(super) fn open(path: &Path) -> Result<Self, BackupError> {
-        let file = File::open(path).map_err(BackupError::io(path))?;
+        let file = Pieces::open(path).map_err(BackupError::io(path))?;
         let mut reader = Self {
             path: path.to_owned(),
             file: BufReader::new(file),

@@ -1,5 +1,7 @@
-//! The files of a metadata backup and of the move journal.
+//! The files of a metadata backup, of saved changes and of the move journal.
 
+#[doc(hidden)]
+pub mod changes;
 #[doc(hidden)]
 pub mod file;
 pub mod journal;

@@ -20,6 +20,7 @@ use crate::api::garbage::{GarbageAck, GarbageEntry, GarbageQuery};
 use crate::api::heartbeat::{DriveReport, GatewayHeartbeat, Heartbeat, HeartbeatReply};
 use crate::api::key::{ObjectKey, RowPrefix};
 use crate::api::level::Level;
+use crate::api::loading::Loading;
 use crate::api::pending::{DueGarbage, PendingAnswer, PendingCall};
 use crate::api::qos::{Allotments, DemandReport};
 use crate::api::query::{
@@ -219,6 +220,10 @@ impl<T: Transport> MetadataClient for Client<T> {
         };
         let (call, answer) = self.ask(at, make).await?;
         expect!(&call, answer, Answer::Blob)
+    }
+
+    async fn references(&self, blobs: &[(ObjectKey, BlobId)]) -> Result<Vec<Option<Blob>>> {
+        self.look_up_blobs(blobs).await
     }
 
     async fn list(&self, bucket: BucketId, query: ListQuery) -> Result<ListPage> {
@@ -490,6 +495,14 @@ impl<T: Transport> MetadataClient for Client<T> {
                 Ok(answer) => return expect!(&call, answer, Answer::Export),
             }
         }
+    }
+
+    async fn loading(&self) -> Result<Option<Loading>> {
+        if self.level(Level::THIRD, &mut self.effort()).await? < Level::THIRD {
+            return Ok(None);
+        }
+        let call = Call::Loading;
+        expect!(&call, self.ask_root(&call).await?, Answer::Loading)
     }
 
     async fn found_shards(&self, query: FoundQuery) -> Result<Vec<(DriveId, FoundShard)>> {

@@ -2,14 +2,17 @@
 
 use std::collections::BTreeMap;
 
+use enfilade_placement::BlobId;
 use enfilade_placement::{BucketId, PartitionId};
 
 use super::retry::{Client, RetryState, Transport, unexpected};
 use crate::api::Result;
+use crate::api::each_reference;
 use crate::api::error::MetadataError;
 use crate::api::key::ObjectKey;
 use crate::api::level::{Level, LevelError};
 use crate::api::query::PAGE_MAX;
+use crate::api::record::Blob;
 use crate::call::{Answer, Call};
 
 impl<T: Transport> Client<T> {
@@ -37,6 +40,39 @@ impl<T: Transport> Client<T> {
             cluster,
         };
         Err(MetadataError::Invalid(error.to_string()))
+    }
+
+    /// Implements [`crate::api::MetadataClient::references`].
+    pub(super) async fn look_up_blobs(
+        &self,
+        blobs: &[(ObjectKey, BlobId)],
+    ) -> Result<Vec<Option<Blob>>> {
+        if blobs.is_empty() || self.level(Level::THIRD, &mut self.effort()).await? < Level::THIRD {
+            return each_reference(self, blobs).await;
+        }
+        let mut buckets = BTreeMap::<BucketId, (Vec<usize>, Vec<(String, BlobId)>)>::new();
+        for (index, (at, blob)) in blobs.iter().enumerate() {
+            let (indices, entries) = buckets.entry(at.bucket).or_default();
+            indices.push(index);
+            entries.push((at.key.clone(), *blob));
+        }
+        let mut all = vec![None; blobs.len()];
+        for (bucket, (indices, entries)) in buckets {
+            let request = |partition, entries| Call::References {
+                partition,
+                bucket,
+                entries,
+            };
+            let response = |answer| match answer {
+                Answer::References(found) => Some(found),
+                _ => None,
+            };
+            let found = self.look_up(bucket, &entries, request, response).await?;
+            for (index, blob) in indices.into_iter().zip(found) {
+                all[index] = blob;
+            }
+        }
+        Ok(all)
     }
 
     /// Looks up a value for each entry, with one request per partition and page. At level 1 all

@@ -1,5 +1,6 @@
 //! Leader discovery, retries with backoff, and request timeouts.
 
+use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -7,6 +8,7 @@ use async_trait::async_trait;
 use enfilade_placement::{EnclosureId, PartitionId, RequestId};
 
 use super::hints::Hints;
+use super::usage::PastShares;
 use super::views::{RoutedView, ViewCache};
 use crate::api::Result;
 use crate::api::command::{GroupTime, Refusal};
@@ -69,6 +71,7 @@ pub struct Client<T> {
     pub(super) env: Env,
     pub(super) settings: ClientSettings,
     pub(super) views: ViewCache,
+    pub(super) past_shares: Mutex<PastShares>,
     leaders: Hints<EnclosureId>,
     times: Hints<(GroupTime, Duration)>,
 }
@@ -91,6 +94,7 @@ impl<T: Transport> Client<T> {
             env,
             settings,
             views: ViewCache::default(),
+            past_shares: Mutex::default(),
             leaders: Hints::default(),
             times: Hints::default(),
         }

@@ -8,6 +8,7 @@ use enfilade_placement::{
 
 use crate::api::command::GroupTime;
 use crate::api::document::{DocumentKey, Scope};
+use crate::api::loading::Offer;
 use crate::api::moves::Subject;
 use crate::api::root::LedgerRange;
 use crate::typed::{Span, starting_with};
@@ -77,11 +78,15 @@ pub(super) enum Kind {
     DocumentChange = 29,
     /// `pool (1)`: the next serial number of a volume in a labelled pool.
     PoolSerial = 30,
+    /// Singleton: the plan of a restore whose partitions the nodes load. Level 3, like the next.
+    Loading = 31,
+    /// `enclosure (4), partition (4), epoch (8)`: a state that the node can load.
+    Offer = 32,
 }
 
 impl Kind {
     /// The highest kind.
-    pub(super) const LAST: Self = Self::PoolSerial;
+    pub(super) const LAST: Self = Self::Offer;
 
     /// Whether a key is of this kind.
     pub(super) fn has(self, key: &[u8]) -> bool {
@@ -114,6 +119,15 @@ pub(super) fn single(kind: Kind) -> Vec<u8> {
 /// All rows of a kind.
 pub(super) fn all(kind: Kind) -> Span {
     starting_with(key(kind, &[]))
+}
+
+pub(super) fn offer(enclosure: EnclosureId, offer: &Offer) -> Vec<u8> {
+    let (node, partition) = (enclosure.get(), offer.partition.get());
+    let epoch = offer.range.epoch.get().to_be_bytes();
+    key(
+        Kind::Offer,
+        &[&node.to_be_bytes()[..], &partition.to_be_bytes(), &epoch].concat(),
+    )
 }
 
 pub(super) fn chain(id: ChainId) -> Vec<u8> {

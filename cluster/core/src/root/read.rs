@@ -265,6 +265,14 @@ pub fn found_shards(
     Ok(page.into_iter().filter_map(shard).collect())
 }
 
+/// As [`crate::api::MetadataClient::loading`].
+///
+/// # Errors
+/// When rows cannot be read or decoded.
+pub fn loading(rows: &dyn Rows) -> Result<Option<crate::api::loading::Loading>, RowsError> {
+    typed::load(rows, Table::Root, &keys::single(Kind::Loading))
+}
+
 /// The volumes that are open, suspended or sealing.
 pub(super) fn live(rows: &dyn Rows) -> Result<Vec<VolumeId>, RowsError> {
     let keys = typed::keys(rows, Table::Root, &keys::all(Kind::Live), usize::MAX)?;

@@ -5,7 +5,7 @@
 //! used. Moves, splits and membership changes in progress are discarded. So is the ledger: every
 //! shard is compared again, and an entry for a blob that was dropped since could never be closed.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use enfilade_placement::{
     BucketId, Enclosure, EnclosureId, Epoch, Incarnation, IntentId, PartitionId, Volume,
@@ -14,6 +14,8 @@ use enfilade_placement::{
 
 use crate::api::encoding::encode;
 use crate::api::key::RowPrefix;
+use crate::api::level::Level;
+use crate::api::loading::Loading;
 use crate::api::restore::Recovery;
 use crate::api::root::{Bucket, Partition};
 use crate::root::documents::DocumentTotals;
@@ -80,6 +82,8 @@ pub struct RootRestorer {
     sealed: u64,
     is_known: bool,
     buckets: BTreeMap<BucketId, Bucket>,
+    /// The enclosures that held replicas of partitions.
+    hosts: BTreeSet<EnclosureId>,
 }
 
 impl RootRestorer {
@@ -90,6 +94,7 @@ impl RootRestorer {
             sealed: 0,
             is_known: false,
             buckets: BTreeMap::new(),
+            hosts: BTreeSet::new(),
         }
     }
 
@@ -117,7 +122,13 @@ impl RootRestorer {
             Kind::Found,
             Kind::Restored,
             Kind::DocumentChange,
+            Kind::Loading,
+            Kind::Offer,
         ];
+        if is(&[Kind::Partition]) {
+            let partition: Partition = typed::decode(Table::Root, key, &value)?;
+            self.hosts.extend(partition.replicas);
+        }
         if is(&under_way) {
             return Ok(None);
         }
@@ -169,11 +180,35 @@ impl RootRestorer {
 
     /// Returns the rows derived from all others: the head and the partitions.
     pub fn end(self, partitions: &[RestoredPartition]) -> Result<Vec<RowWrite>, RestoreError> {
+        check_ranges(partitions)?;
+        self.end_with(partitions)
+    }
+
+    /// Like [`Self::end`], but leaves the partitions to the nodes, which needs level 3.
+    pub fn end_for_nodes(
+        mut self,
+        folder: Option<String>,
+        until_ms: u64,
+    ) -> Result<Vec<RowWrite>, RestoreError> {
+        let head = self.head.as_mut().ok_or(RestoreError::Empty)?;
+        head.level = head.level.max(Level::THIRD);
+        let loading = Loading {
+            folder,
+            incarnation: head.incarnation,
+            revision: head.revision,
+            until_ms,
+            awaited: std::mem::take(&mut self.hosts),
+        };
+        let mut writes = self.end_with(&[])?;
+        writes.push(write(keys::single(Kind::Loading), encode(&loading)));
+        Ok(writes)
+    }
+
+    fn end_with(self, partitions: &[RestoredPartition]) -> Result<Vec<RowWrite>, RestoreError> {
         let mut head = self.head.ok_or(RestoreError::Empty)?;
         if !self.is_known {
             return Err(RestoreError::NoEnclosure(self.life.replica));
         }
-        check_ranges(partitions)?;
         let last = partitions.iter().map(|one| one.id.get()).max();
         let (old, new) = (head.incarnation.get(), self.life.incarnation.get());
         let buckets = IDS + u64::from(new.saturating_sub(old)) * BUCKETS_PER_INCARNATION;

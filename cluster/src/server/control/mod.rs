@@ -134,11 +134,7 @@ pub(super) async fn run(service: MetadataService, state: Arc<Mutex<ControlLoop>>
         if let Err(error) = service.0.groups.open_born().await {
             tracing::error!(%error, "failed to open a new partition; will retry");
         }
-        if !service.0.groups.awaits_leader() {
-            for group in service.0.groups.all() {
-                group.bound_log(&service.0.settings.raft).await;
-            }
-        }
+        service.bound_logs().await;
         let view = service.known_view();
         if let Some(view) = &view {
             metrics().recovery.set(match view.recovery {

@@ -90,6 +90,10 @@ struct LoadSample {
 /// Consecutive busy checks required for a split, so that a one-minute burst does not cause one.
 const BUSY_LOOKS: u32 = 4;
 
+/// Once every process has a partition, a busy one needs this size. Ascending keys keep the last
+/// partition busy however often it is split, and partitions are never merged.
+const BUSY_BYTES_MIN: u64 = 1 << 30;
+
 /// Decides whether to split a partition, given its size and its entries per second.
 fn judge(
     settings: &KeeperSettings,
@@ -107,12 +111,14 @@ fn judge(
     if settings.split_size > 0 && bytes >= settings.split_size {
         return Some(SplitReason::Size);
     }
-    // More partitions than processes to lead them would not spread the load.
     let hosts: BTreeSet<_> = view
         .groups()
         .flat_map(|group| view.replicas_of(group))
         .collect();
-    (*busy >= BUSY_LOOKS && view.partitions.len() < hosts.len()).then_some(SplitReason::Load)
+    // The other partitions may be idle, so their number says nothing about the load of the hosts.
+    let is_large = hosts.len() > 1 && bytes >= BUSY_BYTES_MIN;
+    let spreads = is_large || view.partitions.len() < hosts.len();
+    (*busy >= BUSY_LOOKS && spreads).then_some(SplitReason::Load)
 }
 
 /// Evaluates the partitions that this process leads for automatic splits.
@@ -255,6 +261,9 @@ mod tests {
         assert_eq!(ask(&view(2), 0, &[rush; 4]), Some(SplitReason::Load));
         assert_eq!(ask(&view(2), 0, &[rush, rush, calm, rush]), None);
         assert_eq!(ask(&view(3), 0, &[rush; 9]), None, "each process leads one");
+        let large = ask(&view(200), BUSY_BYTES_MIN, &[rush; 4]);
+        assert_eq!(large, Some(SplitReason::Load));
+        assert_eq!(ask(&view(200), BUSY_BYTES_MIN, &[calm; 4]), None);
         let mut other = view(2);
         let split = crate::api::split::Split {
             id: IntentId::new(1),

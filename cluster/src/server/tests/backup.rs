@@ -28,15 +28,15 @@ impl Source for Remote {
     }
 }
 
-fn bytes(number: u32) -> Bytes {
+pub(super) fn bytes(number: u32) -> Bytes {
     Bytes::from(number.to_string().repeat(20))
 }
 
-fn key(number: u32) -> String {
+pub(super) fn key(number: u32) -> String {
     format!("{number:04}")
 }
 
-async fn write_all(client: &Remote, bucket: BucketId, numbers: std::ops::Range<u32>) {
+pub(super) async fn write_all(client: &Remote, bucket: BucketId, numbers: std::ops::Range<u32>) {
     for number in numbers {
         let id = u128::from(number) + 1;
         let written = put(client, bucket, &key(number), id, bytes(number)).await;

@@ -16,6 +16,7 @@ use s3s::{S3ErrorCode, S3Result};
 
 use crate::front::request::{Operation, RequestContext};
 use crate::front::s3::{S3Settings, errors, replica};
+use crate::front::search::Lookaheads;
 use crate::front::select::Selects;
 use crate::front::throttle::Throttle;
 use crate::store::replication::is_passive;
@@ -34,6 +35,8 @@ pub(crate) struct Backend {
     pub(crate) accesses: Arc<AccessRecorder>,
     /// The resources of S3 Select queries.
     pub(crate) selects: Arc<Selects>,
+    /// The progress of searches between their pages.
+    pub(crate) lookaheads: Arc<Lookaheads>,
 }
 
 impl std::ops::Deref for Backend {

@@ -219,6 +219,7 @@ impl Gateway {
             store,
             settings: Arc::new(s3),
             accesses: Arc::default(),
+            lookaheads: Arc::default(),
             throttle: Arc::new(Throttle::of_requests()),
             selects,
         };

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use enfilade_core::api::key::ObjectKey;
+use enfilade_core::api::level::Level;
 use enfilade_core::api::root::Bucket;
 use enfilade_core::api::work::{Item, OutboxEntry, Queue, ScannedVersion, TaskOp};
 use enfilade_placement::BucketId;
@@ -20,7 +21,7 @@ const SCAN_LANES: usize = 4;
 /// The length of a queue below which backfills make up for its dropped entries.
 const SHORT_QUEUE: u64 = 100_000;
 
-/// The pause after a retry that failed again, which bounds the writes of a long outage.
+/// The pause after a retry that was queued again, which bounds the writes of a long outage.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 /// The handler of a job for which [`JobSpec::is_extraction`] holds.
@@ -68,7 +69,7 @@ impl Handler for BucketScan {
                 return Ok(());
             }
             let at = ObjectKey::new(bucket.id, version.key);
-            Box::pin(settle(task, &bucket, &at, version.record.stamp)).await
+            Box::pin(settle(task, &bucket, (&at, version.record.stamp), false)).await
         };
         let options = ScanOptions {
             inline_min: 0,
@@ -100,8 +101,11 @@ impl Drainer {
         let Some(bucket) = find_bucket(store, at.bucket).await? else {
             return Ok(());
         };
-        let result = settle(task, &bucket, &at, version.stamp).await;
-        if self.0 == Queue::ExtractionRetries && matches!(result, Err(JobError::Failed(_))) {
+        let retries = self.0 == Queue::ExtractionRetries;
+        // An entry that is set aside costs no write, and is tried less and less often.
+        let stays = retries && Level::new(store.view.root().level) >= Level::THIRD;
+        let result = settle(task, &bucket, (&at, version.stamp), stays).await;
+        if retries && matches!(result, Err(JobError::Failed(_))) {
             store.env.clock.sleep(RETRY_PAUSE).await;
         }
         result

@@ -33,12 +33,13 @@ type Reading = Result<Extracted, String>;
 /// queue of retries, so that it delays no other.
 ///
 /// # Errors
-/// `Failed` when it was moved there; `Retry` when the metadata service fails.
+/// `Failed` when it was moved there, or `Waiting` if it `stays` in its queue instead; `Retry` when
+/// the metadata service fails.
 pub(super) async fn settle(
     task: &TaskContext,
     bucket: &Bucket,
-    at: &ObjectKey,
-    stamp: Stamp,
+    (at, stamp): (&ObjectKey, Stamp),
+    stays: bool,
 ) -> Result<(), JobError> {
     let (store, mut reading) = (task.store(), None);
     for _ in 0..AMENDMENTS_MAX {
@@ -66,6 +67,10 @@ pub(super) async fn settle(
                 continue;
             }
             (Some(Step::Extract), Some(Ok(fields))) => (Some(fields.clone()), None),
+            (Some(Step::Extract), Some(Err(cause))) if stays => {
+                task.count_failure(&format!("{}/{}", bucket.name, at.key), cause);
+                return Err(JobError::Waiting(cause.clone()));
+            }
             (Some(Step::Extract), Some(Err(cause))) => {
                 (record.extensions().extracted().cloned(), Some(cause))
             }

@@ -11,6 +11,7 @@ use enfilade_core::api::root::Bucket;
 use enfilade_core::api::work::{Item, OutboxEntry, Queue, ScannedVersion};
 use enfilade_placement::{BucketId, VolumeKind};
 
+use super::merge::Merge;
 use super::{class_of, is_convertible, move_to_class, needs_rewrite};
 use crate::jobs::{DynHandler, Handler, JobError, JobSpec, TaskContext};
 use crate::tasks::tiering::{find_bucket, reload};
@@ -18,7 +19,7 @@ use crate::tasks::tiering::{find_bucket, reload};
 /// The most moves of one version whose class keeps changing.
 const ATTEMPTS_MAX: usize = 4;
 
-/// The handler of a conversion, or of the queue of late writes.
+/// The handler of a conversion, a merge, or the queue of late writes.
 pub(crate) fn handler(spec: &JobSpec) -> Option<Box<dyn DynHandler>> {
     match spec.clone() {
         JobSpec::Reencode { bucket, class, all } => {
@@ -28,6 +29,7 @@ pub(crate) fn handler(spec: &JobSpec) -> Option<Box<dyn DynHandler>> {
             };
             Some(Box::new(Conversion { bucket, class, all }))
         }
+        JobSpec::Merge { volumes } => Some(Box::new(Merge(volumes))),
         JobSpec::Queue(Queue::Reencoding) => Some(Box::new(LateWrites)),
         _ => None,
     }

@@ -1,9 +1,11 @@
 //! Moves versions between storage classes (PROTOCOLS 17).
 //!
 //! `version` moves one version. `job` converts a bucket, and the versions that are written in its
-//! former class afterwards. `redundancy` holds recalled data to the standard of moved blobs.
+//! former class afterwards. `merge` empties sparse volumes. `redundancy` holds recalled data to the
+//! standard of moved blobs.
 
 mod job;
+mod merge;
 mod redundancy;
 mod version;
 

@@ -3,14 +3,15 @@
 //! Each batch is chosen from the latest record and committed by compare-and-set, so a move can be
 //! interrupted anywhere and continues with the blobs that are left.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
 use enfilade_core::api::extension::{Amendment, Extension, NewContent, StoredClass};
 use enfilade_core::api::query::BlobAt;
-use enfilade_core::api::record::{Blob, ObjectRecord, VersionKind};
+use enfilade_core::api::record::{Blob, ObjectRecord, Place, VersionKind};
 use enfilade_core::api::root::Bucket;
-use enfilade_placement::VolumeKind;
+use enfilade_placement::{VolumeId, VolumeKind};
 
 use super::redundancy::blobs_of;
 use super::{class_of, kind_of, needs_rewrite};
@@ -45,11 +46,7 @@ pub(crate) async fn move_to_class(
     class: &StoredClass,
     transition: Option<&str>,
 ) -> Result<bool, JobError> {
-    let catalog = task.catalog()?;
-    let Some(kind) = catalog.get(&class.name).map(|class| class.kind()) else {
-        let text = format!("storage class {} does not exist", class.name);
-        return Err(JobError::Failed(text));
-    };
+    let kind = kind_of_class(task, class)?;
     let mut version = Version::new(task, bucket, key, record.stamp);
     version.transition = transition;
     let transition = Transition {
@@ -58,9 +55,35 @@ pub(crate) async fn move_to_class(
         from: class_of(&record),
         to: class,
         kind,
+        leaving: None,
     };
     // Boxed, because scans hold many of these futures.
     Box::pin(transition.run(record)).await
+}
+
+/// Like [`move_to_class`], for the blobs that have an extent in one of `volumes`. The class stays.
+pub(super) async fn move_out_of(
+    task: &TaskContext,
+    bucket: &Bucket,
+    key: &str,
+    record: ObjectRecord,
+    volumes: &BTreeSet<VolumeId>,
+) -> Result<bool, JobError> {
+    let class = class_of(&record);
+    let transition = Transition {
+        task,
+        version: Version::new(task, bucket, key, record.stamp),
+        from: class.clone(),
+        to: &class,
+        kind: kind_of_class(task, &class)?,
+        leaving: Some(volumes),
+    };
+    Box::pin(transition.run(record)).await
+}
+
+fn kind_of_class(task: &TaskContext, class: &StoredClass) -> Result<VolumeKind, JobError> {
+    let kind = task.catalog()?.get(&class.name).map(|class| class.kind());
+    kind.ok_or_else(|| JobError::Failed(format!("storage class {} does not exist", class.name)))
 }
 
 /// The move of one version.
@@ -71,6 +94,8 @@ struct Transition<'a> {
     to: &'a StoredClass,
     /// The kind of the volumes of `to`.
     kind: VolumeKind,
+    /// If set, only the blobs in these volumes move.
+    leaving: Option<&'a BTreeSet<VolumeId>>,
 }
 
 impl Transition<'_> {
@@ -120,7 +145,13 @@ impl Transition<'_> {
     async fn blobs_left(&self, record: &ObjectRecord) -> Result<(Vec<BlobAt>, usize), JobError> {
         let mut all = blobs_of(self.task, &self.version.at, record).await?;
         let total = all.len();
-        all.retain(|one| needs_rewrite(&one.blob, self.kind));
+        all.retain(|one| match (self.leaving, &one.blob.place) {
+            (None, _) => needs_rewrite(&one.blob, self.kind),
+            (Some(leaving), Place::Striped { extents, .. }) => {
+                extents.iter().any(|one| leaving.contains(&one.volume))
+            }
+            (Some(_), Place::Inline) => false,
+        });
         Ok((all, total))
     }
 
@@ -186,7 +217,7 @@ impl Transition<'_> {
         let (class, is_empty) = (self.to.clone(), copies.is_empty());
         let blobs = NewContent::Blobs(copies);
         let content = blobs.clone();
-        let change = match (is_empty, is_last) {
+        let change = match (is_empty, is_last && self.leaving.is_none()) {
             (true, _) => Amendment::Extension(Extension::Class(class)),
             (false, false) => Amendment::Relocate { offset, content },
             (false, true) => Amendment::Reclassify {

@@ -5,6 +5,7 @@ use std::time::Duration;
 use enfilade_core::api::level::Level;
 use enfilade_core::api::root::RootCommand;
 use enfilade_core::api::tuning::Tuning;
+use enfilade_gateway::remotes::{self, Remote, RemoteKind};
 use enfilade_gateway::{inline, jobs};
 use http::Uri;
 use tokio::time::timeout;
@@ -14,12 +15,14 @@ use crate::api::extract::{Cluster, Json};
 use crate::api::metadata::inline_moves::invalid_age;
 use crate::api::table::Access::{Read, Write};
 use crate::api::table::{Route, get, post};
+use crate::backups::mirror;
 use crate::health::FACTS_TIMEOUT;
 use crate::model;
 use crate::model::inline::InlineDays;
 
 pub(in crate::api) fn routes() -> Vec<Route> {
-    let all = "Without a value. Adds `lifecycle_day_seconds` and `inline_days`, from level 2.";
+    let all =
+        "Without a value. Adds `lifecycle_day_seconds` and `inline_days`, and any `backup_tier`.";
     vec![
         get("/settings", Read, show)
             .about("Returns the cluster's settings (`settings show`).")
@@ -53,6 +56,21 @@ async fn set(
         edits.push(inline::set_cold_days(age.days()).ok_or_else(invalid_age)?);
         cluster.require_level_2("moving inline objects").await?;
     }
+    if let Some(name) = &request.backup_tier {
+        cluster.require_level(Level::THIRD, "a backup tier").await?;
+        let name = Some(name.as_str()).filter(|name| *name != "off");
+        let documents = cluster.documents().await?;
+        let is_fit = |one: Remote| one.kind == RemoteKind::Tier && !one.archives() && !one.removing;
+        if let Some(name) =
+            name.filter(|name| !remotes::by_name(&documents, name).is_some_and(is_fit))
+        {
+            return Err(AdminError::bad_request(format!(
+                "cannot copy metadata to {name:?}: it is not a tier with an online storage class; \
+                 see `enfilade tier list`"
+            )));
+        }
+        edits.push(mirror::set_tier(name));
+    }
     if !edits.is_empty() {
         let expected = None;
         (cluster.submit(RootCommand::EditDocuments { edits, expected })).await?;
@@ -76,6 +94,7 @@ async fn describe(cluster: &Cluster, tuning: Tuning, uri: &Uri) -> Reply<model::
         pace_ceiling: Some(tuning.pace_ceiling),
         lifecycle_day_seconds: shows_all.then(|| jobs::day(&documents).as_secs()),
         inline_days: shows_all.then_some(age),
+        backup_tier: mirror::tier(&documents).filter(|_| shows_all),
     }))
 }
 

@@ -6,6 +6,7 @@ pub(super) mod classes;
 pub(super) mod drives;
 pub(super) mod enclosures;
 pub(super) mod labels;
+pub(crate) mod merges;
 pub(super) mod moves;
 pub(super) mod plans;
 pub(crate) mod predicted;

@@ -170,6 +170,7 @@ pub(super) async fn dry_run(facts: &Facts, change: &Change) -> Result<DryRun, Ad
     let catalog = facts.catalog();
     let labels = catalog.iter().flat_map(ClassCatalog::labels).collect();
     let (_, obstacle) = blocked::obstacle(facts, &topology, &leaving);
+    let is_loss = matches!(change, Change::Fail(_));
     let planned = env::spawn_blocking(move || {
         let safe = |topology: &Topology, volumes: &[Volume]| {
             durability::durability(
@@ -200,8 +201,11 @@ pub(super) async fn dry_run(facts: &Facts, change: &Change) -> Result<DryRun, Ad
                 .filter(move |one| one.id.pool() == pool)
                 .cloned()
         };
-        let plan = pools::plan(&input, &labels, bytes, of_pool);
-        let mut shown = shown(&plan, view.moves.rate);
+        let plan = match is_loss {
+            true => pools::plan_repair_first(&input, &labels, bytes, of_pool),
+            false => pools::plan(&input, &labels, bytes, of_pool),
+        };
+        let mut shown = shown(&plan, &view);
         shown.unplaced_cause = (shown.unplaced > 0 || shown.overflow_bytes > 0).then_some(obstacle);
         shown.before.durability = now;
         let mut after = settled.into_iter().map(|one| (one.id, one)).collect();
@@ -321,7 +325,23 @@ fn add(topology: &mut Topology, drives: u32, capacity: Option<u64>, chain: Optio
     }
 }
 
-fn shown(plan: &plan::Plan, rate: u64) -> model::Plan {
+/// The rate and the seconds of a plan. Rebuilds have a guaranteed rate; that of other moves depends
+/// on the clients, and is known only once it has been measured.
+fn duration(plan: &plan::Plan, view: &RootView) -> (u64, Option<u64>) {
+    let (all, rate) = (plan.summary.moved_bytes, view.moves.rate);
+    if plan.summary.rebuilt_bytes == 0 {
+        return (rate, all.checked_div(rate));
+    }
+    let rebuilds = durability::RepairSpeed::of(view).seconds(plan);
+    let seconds = match all - plan.summary.rebuilt_bytes {
+        0 => Some(rebuilds),
+        moved => moved.checked_div(rate).map(|moves| moves + rebuilds),
+    };
+    (seconds.map_or(0, |seconds| all / seconds.max(1)), seconds)
+}
+
+fn shown(plan: &plan::Plan, view: &RootView) -> model::Plan {
+    let (rate, seconds) = duration(plan, view);
     let Summary {
         moved_bytes,
         bound_bytes,
@@ -349,7 +369,7 @@ fn shown(plan: &plan::Plan, rate: u64) -> model::Plan {
         rebuilt_bytes,
         bound_bytes,
         rate,
-        seconds: moved_bytes.checked_div(rate),
+        seconds,
         seals: plan.seals.len(),
         before: side(violations.0, fullest.0, emptiest.0),
         after: side(violations.1, fullest.1, emptiest.1),

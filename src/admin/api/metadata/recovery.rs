@@ -27,6 +27,9 @@ use crate::{model, status};
 /// The timeout for a page, which queries drives for hundreds of blobs.
 const PAGE_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// Partitions that do not all respond within this time count as not loaded.
+const LOADED_TIMEOUT: Duration = Duration::from_secs(3);
+
 /// How long a listing waits for the reports of the drives, and the pause between two looks.
 const REPORTS_TIMEOUT: Duration = Duration::from_secs(20);
 const REPORTS_POLL: Duration = Duration::from_millis(200);
@@ -54,9 +57,21 @@ async fn export(cluster: Cluster, RawBody(body): RawBody) -> Result<Response, Ad
 }
 
 async fn progress(cluster: Cluster) -> Reply<Recovery> {
+    describe(&cluster).await.map(Json)
+}
+
+async fn describe(cluster: &Cluster) -> Result<Recovery, AdminError> {
     // The shared view has the time of the last change, and the countdown needs the current time.
     let view = cluster.metadata.watch(0, Duration::ZERO).await?;
-    Ok(Json(status::recovery(&view)))
+    let mut recovery = status::recovery(&view);
+    if view.is_recovering()
+        && let Some(loading) = cluster.metadata.loading().await?
+    {
+        recovery.awaited = loading.awaited.iter().map(|id| id.get()).collect();
+        let answers = timeout(LOADED_TIMEOUT, cluster.metadata.work().status());
+        recovery.loading = view.partitions.is_empty() || !matches!(answers.await, Ok(Ok(_)));
+    }
+    Ok(recovery)
 }
 
 /// Lists blobs on drives that no record references.
@@ -102,6 +117,12 @@ async fn finish(cluster: Cluster, Json(request): Json<FinishRequest>) -> Reply<R
              --discard-newer, run `enfilade upgrade finish`, then retry",
         ));
     }
+    if describe(&cluster).await?.loading {
+        return Err(AdminError::conflict(
+            "cannot finish the restore: some partitions have not been loaded yet; see `enfilade \
+             meta restore status`",
+        ));
+    }
     // The root group still waits for the listed drives that are present.
     let without = match request.force {
         true => view.topology.drives.keys().copied().collect(),
@@ -122,7 +143,8 @@ pub(super) fn awaits_reports(view: &RootView) -> bool {
         drive.state.is_served() && enclosure.is_some_and(|one| one.state < EnclosureState::Down)
     };
     let drives = view.topology.drives.values().filter(in_service).count();
-    view.is_recovering() && status::recovery(view).drives_told < drives
+    view.is_recovering()
+        && (view.partitions.is_empty() || status::recovery(view).drives_told < drives)
 }
 
 async fn await_reports(cluster: &Cluster) -> Result<(), AdminError> {

@@ -129,6 +129,8 @@ async fn check_unused(
     let mut running = jobs::unfinished(&documents).into_iter();
     let cause = if let Some(rule) = rule {
         format!("it is used by {rule}; change that first")
+    } else if crate::backups::mirror::tier(&documents).as_ref() == Some(name) {
+        "it is the backup tier; run `enfilade settings set --backup-tier off` first".to_owned()
     } else if let Some(bucket) = transition {
         let named = root.buckets.values().find(|one| one.id == bucket);
         let bucket = named.map_or_else(|| bucket.to_string(), |one| one.name.clone());

@@ -17,6 +17,12 @@ pub struct Recovery {
     pub drives_told: usize,
     /// The remaining retention time of unreferenced data; `null` unless the state is `kept`.
     pub kept_seconds: Option<u64>,
+    /// Whether the nodes have yet to load some partitions.
+    #[serde(default)]
+    pub loading: bool,
+    /// The enclosures that must start, or be marked out, before partitions are loaded.
+    #[serde(default)]
+    pub awaited: Vec<u32>,
 }
 
 /// `POST /admin/v1/restore/finish`.

@@ -175,7 +175,7 @@ pub struct Plan {
     pub rebuilt_bytes: u64,
     /// The lower bound on the bytes that any plan must move for the same result.
     pub bound_bytes: u64,
-    /// The recent rate of moves and rebuilds, in bytes per second; 0 if unknown.
+    /// The expected rate of the moves and rebuilds, in bytes per second; 0 if unknown.
     pub rate: u64,
     /// The estimated duration at that rate; `null` if unknown.
     pub seconds: Option<u64>,
@@ -225,12 +225,15 @@ pub struct Durability {
     pub drive_failures: f64,
     /// The annual rate of permanent loss of an enclosure.
     pub enclosure_losses: f64,
-    /// The rebuild rate of the cluster, in bytes per second.
+    /// The rate at which the cluster rebuilds a drive, in bytes per second.
     pub repair_rate: u64,
     /// Whether `repair_rate` was measured rather than assumed.
     pub repair_measured: bool,
     /// Mean hours from a loss to the end of its rebuild.
     pub repair_hours: f64,
+    /// The same for the loss of the largest enclosure alone.
+    #[serde(default)]
+    pub enclosure_repair_hours: f64,
     /// The nines of the metadata; `nines` is never higher.
     #[serde(default)]
     pub metadata_nines: Option<f64>,
@@ -264,6 +267,9 @@ pub struct Tuning {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(schema_with = InlineDays::schema)]
     pub inline_days: Option<InlineDays>,
+    /// The tier that gets a copy of the saved metadata changes; `off` for none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub backup_tier: Option<String>,
 }
 
 /// The response of the routes that plan or control moves.

@@ -64,7 +64,7 @@ pub(crate) async fn condemn_when_full(context: Arc<Context>) {
             }
             let began = context.now();
             condemn_all(&context, Some(&shortage)).await;
-            // A sweep reads the index of every shard: spend a tenth of the time on it at most.
+            // A sweep may read much of the index: spend a tenth of the time on it at most.
             let took = context.now().saturating_sub(began);
             clock.sleep((took * 10).min(settings.orphan_interval)).await;
         };
@@ -121,7 +121,17 @@ async fn condemn_all(context: &Context, shortage: Option<&Shortage>) {
 }
 
 async fn condemn_on(context: &Context, engine: &Arc<Engine>, shortage: Option<&Shortage>) {
-    let shards = engine.shards();
+    let mut shards = Vec::new();
+    for shard in engine.shards() {
+        let age = match shortage {
+            Some(shortage) => context.now().saturating_sub(shortage.began),
+            None => context.node.host().settings.orphan_age,
+        };
+        // A failure of the index is reported below.
+        if engine.has_orphans(shard.key, age).await != Ok(false) {
+            shards.push(shard);
+        }
+    }
     let ids: BTreeSet<VolumeId> = shards.iter().map(|shard| shard.key.volume).collect();
     let Some(volumes) = context.volumes(&ids).await else {
         return;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use enfilade_core::api::key::RowPrefix;
-use enfilade_core::api::record::Place;
+use enfilade_core::api::record::{Blob, Place};
 use enfilade_placement::{BlobId, Volume};
 use futures::stream::{self, StreamExt, TryStreamExt};
 
@@ -16,8 +16,8 @@ use crate::agent::verify::faults;
 use crate::api::read::InventoryBlob;
 use crate::engine::{Engine, ShardKey};
 
-/// Blobs per page, and concurrent lookups. Pages are small because clients wait while one is
-/// processed.
+/// Blobs per page, and those that are checked at once. Pages are small because clients wait while
+/// one is processed.
 const PAGE: usize = 128;
 const AT_ONCE: usize = 32;
 /// Concurrent deletes.
@@ -46,9 +46,12 @@ pub(super) async fn look_through(
         let _step = context.node.host().share.turn().await;
         let (blobs, more) = engine.inventory(key, after, PAGE).await?;
         after = blobs.last().map(|held| held.blob);
-        let asked = blobs
-            .into_iter()
-            .map(|held| one(context, engine, key, held));
+        let owned = |held: &InventoryBlob| Some((held.owner.as_ref()?.at.clone(), held.blob));
+        let owners = Vec::from_iter(blobs.iter().filter_map(owned));
+        let records = context.metadata.references(&owners).await?;
+        let blobs = Vec::from_iter(blobs.into_iter().filter(|held| held.owner.is_some()));
+        let asked = blobs.into_iter().zip(records);
+        let asked = asked.map(|(held, record)| one(context, engine, key, held, record));
         let answers: Vec<_> = stream::iter(asked)
             .buffer_unordered(AT_ONCE)
             .collect()
@@ -107,17 +110,18 @@ enum ReferenceStatus {
     Dead(BlobId, RowPrefix),
 }
 
-/// Looks up one blob.
+/// Judges one blob by its record.
 async fn one(
     context: &Context,
     engine: &Arc<Engine>,
     key: ShardKey,
     held: InventoryBlob,
+    record: Option<Blob>,
 ) -> Result<ReferenceStatus, RepairError> {
     let Some(owner) = &held.owner else {
         return Ok(ReferenceStatus::Fine);
     };
-    match context.metadata.blob(&owner.at, held.blob).await? {
+    match record {
         Some(blob) => {
             if let Place::Striped { extents, .. } = &blob.place {
                 let needless = outside(engine, key, held.blob, extents).await?;

@@ -65,23 +65,49 @@ impl ShardRepair {
         let wanted = runs.iter().flat_map(|run| inside(*run, &extents));
         let wanted: Vec<(u32, u32)> = wanted.collect();
         self.prove(context, rebuild, &blob, &wanted).await?;
-        let sources = self.sources.avoiding(self.listed_of(context, id).await?);
-        for (first, last) in wanted {
-            let subject = Subject {
-                blob: &blob,
-                owner: &owner,
-            };
-            let stripes = first..=last;
-            let work = rebuild.restore(&self.target, &sources, &subject, stripes);
-            let work = work.await?;
-            if work.rebuilt > 0 {
-                tracing::info!(drive = %engine.id(), ?key, blob = %id, first, last,
-                    rebuilt = work.rebuilt, "rebuilt fragments");
-            }
-        }
+        self.restore(context, rebuild, (&blob, &owner), wanted)
+            .await?;
         let needless = outside(engine, key, id, &extents).await?;
         if !needless.is_empty() {
             engine.delete(key, id, needless).await?;
+        }
+        Ok(())
+    }
+
+    /// Like [`Self::repair_blob`], for a blob of which the shard holds nothing and whose record was
+    /// read earlier. It may have died since, so a failure is left to the full procedure.
+    pub(super) async fn add_blob(
+        &self,
+        context: &Context,
+        rebuild: &Rebuild,
+        (blob, owner): &(Blob, Owner),
+        runs: &[(u32, u32)],
+    ) -> Result<(), RepairError> {
+        let extents = self.extents(blob);
+        let wanted = Vec::from_iter(runs.iter().flat_map(|run| inside(*run, &extents)));
+        match self.restore(context, rebuild, (blob, owner), wanted).await {
+            Ok(()) => Ok(()),
+            Err(_) => self.repair_blob(context, rebuild, blob.id, runs).await,
+        }
+    }
+
+    /// Rebuilds inclusive runs of a referenced blob's stripes.
+    async fn restore(
+        &self,
+        context: &Context,
+        rebuild: &Rebuild,
+        (blob, owner): (&Blob, &Owner),
+        runs: Vec<(u32, u32)>,
+    ) -> Result<(), RepairError> {
+        let sources = self
+            .sources
+            .avoiding(self.listed_of(context, blob.id).await?);
+        let subject = Subject { blob, owner };
+        for (first, last) in runs {
+            let work = rebuild.restore(&self.target, &sources, &subject, first..=last);
+            let rebuilt = work.await?.rebuilt;
+            let (key, blob) = (self.target.key, blob.id);
+            tracing::debug!(?key, %blob, first, last, rebuilt, "rebuilt fragments");
         }
         Ok(())
     }

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use enfilade_core::api::record::Blob;
 use enfilade_core::api::root::{LedgerRange, RootCommand};
 use enfilade_placement::{BlobId, DriveState};
 use futures::stream::{self, StreamExt};
@@ -202,11 +203,13 @@ impl ShardRepair {
                 stripes.entry(blob).or_default().extend(runs);
             }
             let here = &self.here_after(after, HERE).await?;
+            let known = &records_of_absent(context, here, &owners).await?;
             let repairs = stripes.into_iter().map(|(blob, runs)| async move {
                 let lacking = self.lacking(here, blob, runs).await?;
-                let outcome = match lacking.is_empty() {
-                    true => Ok(()),
-                    false => self.repair_blob(context, rebuild, blob, &lacking).await,
+                let outcome = match (lacking.is_empty(), known.get(&blob)) {
+                    (true, _) => Ok(()),
+                    (false, Some(known)) => self.add_blob(context, rebuild, known, &lacking).await,
+                    (false, None) => self.repair_blob(context, rebuild, blob, &lacking).await,
                 };
                 Ok::<_, RepairError>((blob, lacking, outcome))
             });
@@ -333,6 +336,30 @@ impl ShardRepair {
         let whole = without(held, bad.into_iter().map(|stripe| (stripe, stripe)));
         Ok(without(union(runs), whole))
     }
+}
+
+/// Looks up, together, the blobs of which a shard holds nothing. Unreferenced ones are left out.
+async fn records_of_absent(
+    context: &Context,
+    here: &LocalInventory,
+    owners: &BTreeMap<BlobId, Box<Owner>>,
+) -> Result<BTreeMap<BlobId, (Blob, Owner)>, RepairError> {
+    let mut absent = Vec::new();
+    for (blob, owner) in owners {
+        if here.end.is_none_or(|end| *blob <= end) && !here.blobs.contains_key(blob) {
+            absent.push((owner.at.clone(), *blob));
+        }
+    }
+    let records = context.metadata.references(&absent).await?;
+    let with_owner = |blob: Blob| {
+        let owner = Owner::clone(owners.get(&blob.id)?);
+        Some((blob.id, (blob, owner)))
+    };
+    Ok(records
+        .into_iter()
+        .flatten()
+        .filter_map(with_owner)
+        .collect())
 }
 
 /// Subtracts `gone` from `runs`.

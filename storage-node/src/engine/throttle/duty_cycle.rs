@@ -48,9 +48,10 @@ const MANY: f64 = 8.0;
 const MEASURED_FOR: Duration = Duration::from_secs(10);
 /// Maximum periods that work without a byte count waits.
 const TURNS: usize = 3;
-/// Limit on a process's in-flight move bytes while clients are active. Started transfers spill into
-/// the quiet phase and must finish soon.
+/// Limit on the in-flight move bytes of every [`CROWD_DRIVES`] receiving drives while clients are
+/// active. Started transfers spill into the quiet phase and must finish soon.
 const CROWD: u64 = 1024 * 1024;
+const CROWD_DRIVES: usize = 4;
 /// A wait this long for the in-flight budget implies a hung drive. The budget is then bypassed for
 /// `PASSED_BY`.
 const HANGS: Duration = Duration::from_secs(30);
@@ -63,6 +64,8 @@ pub(crate) struct DutyCycle {
     /// Requests bypass the schedule and its lock until this clock time, in microseconds.
     counted_until: AtomicU64,
     crowd: Budget,
+    /// The multiple of [`CROWD`] that may be in flight.
+    crowds: AtomicU64,
     /// The in-flight budget is bypassed until this time, because some steps are hung.
     passed_by: Mutex<Duration>,
 }
@@ -84,6 +87,7 @@ impl DutyCycle {
             seconds: Mutex::default(),
             counted_until: AtomicU64::new(0),
             crowd: Budget::new(CROWD),
+            crowds: AtomicU64::new(1),
             passed_by: Mutex::default(),
         })
     }
@@ -91,6 +95,12 @@ impl DutyCycle {
     /// Sets the percentage of their throughput that clients give up for moves.
     pub(crate) fn set_share(&self, percent: u8) {
         self.seconds.lock().share = f64::from(percent) / 100.0;
+    }
+
+    /// Sets the number of drives that receive moves.
+    pub(crate) fn set_drives(&self, drives: usize) {
+        let crowds = drives.div_ceil(CROWD_DRIVES).max(1) as u64;
+        self.crowds.store(crowds, Ordering::Relaxed);
     }
 
     /// Records a completed client request.
@@ -126,6 +136,7 @@ impl DutyCycle {
         if alone || clock.now() < *self.passed_by.lock() {
             return None;
         }
+        let bytes = bytes.div_ceil(self.crowds.load(Ordering::Relaxed));
         tokio::select! {
             lease = self.crowd.lease(bytes) => Some(lease),
             () = clock.sleep(HANGS) => {

@@ -16,6 +16,7 @@ mod join_enclosure;
 pub(super) mod ledger;
 mod maintain;
 mod members;
+mod offer_partitions;
 mod open_volume;
 mod raise_level;
 mod reconcile_drive;
@@ -183,6 +184,11 @@ pub(super) fn command(
         RootCommand::NoteRoom { tight } => Ok(state.note_room(*tight)),
         RootCommand::RaiseLevel { to } => raise_level::apply(state, *to),
         RootCommand::ReportShards(report) => restore::report(state, report),
+        RootCommand::OfferPartitions {
+            enclosure,
+            offers,
+            complete,
+        } => offer_partitions::apply(state, *enclosure, offers, *complete),
         RootCommand::AdoptVolumes(volumes) => restore::adopt_volumes(state, volumes),
         RootCommand::SkipBucketIds(count) => Ok(state.skip_bucket_ids(*count)),
         RootCommand::EndRecovery { without } => restore::end(state, without),

@@ -56,6 +56,7 @@ pub(super) fn admit(state: &State<'_, '_>, command: &RootCommand) -> Result<(), 
             | RootCommand::Tune(_)
             | RootCommand::ReportShards(_)
             | RootCommand::AdoptVolumes(_)
+            | RootCommand::OfferPartitions { .. }
             | RootCommand::SkipBucketIds(_)
             | RootCommand::EndRecovery { .. }
             | RootCommand::ForgetRecovery
@@ -67,7 +68,7 @@ pub(super) fn admit(state: &State<'_, '_>, command: &RootCommand) -> Result<(), 
 }
 
 /// The recovery state; refused unless the cluster is in the read-only phase.
-fn recovering(state: &State<'_, '_>) -> Result<Recovery, ApplyError> {
+pub(super) fn recovering(state: &State<'_, '_>) -> Result<Recovery, ApplyError> {
     let recovery = state.head.recovery.filter(|one| one.kept_until.is_none());
     let text = "the cluster does not recover from a restore".to_owned();
     recovery.ok_or_else(|| RootRefusal::Unfit(text).into())
@@ -277,6 +278,11 @@ pub(super) fn end(state: &mut State<'_, '_>, without: &[DriveId]) -> Result<Root
         return Ok(RootReply::Done);
     }
     let recovery = recovering(state)?;
+    if typed::is_empty(state.rows(), Table::Root, &keys::all(Kind::Partition))? {
+        let text = "no partition has been loaded yet: see `enfilade meta restore status`";
+        return Err(RootRefusal::Unfit(text.to_owned()).into());
+    }
+    state.unset(keys::single(Kind::Loading))?;
     let rows = typed::collect::<DriveRow>(
         state.rows(),
         Table::Root,

@@ -126,7 +126,8 @@ impl SurveyInput {
             let volumes = rest.take_while(move |volume| volume.id.pool() == pool);
             volumes.map(|volume| self.planned(volume))
         };
-        let plan = pools::plan(&input, &self.basis.catalog.labels(), bytes, of_pool);
+        let labels = self.basis.catalog.labels();
+        let plan = pools::plan_repair_first(&input, &labels, bytes, of_pool);
         if let Some(error) = failure.into_inner() {
             return Err(error);
         }

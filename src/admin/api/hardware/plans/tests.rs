@@ -216,3 +216,25 @@ async fn an_enclosure_whose_drives_have_all_moved_can_be_drained_or_given_up() {
     let fail = async |id| dry_run(&facts, &Change::Fail(Subject::Enclosure(id))).await;
     assert!(fail(empty).await.is_ok() && fail(unknown).await.is_err());
 }
+
+#[tokio::test(start_paused = true)]
+async fn rebuilds_are_estimated_at_the_rate_of_the_drives_that_can_receive_them() {
+    let mut facts = facts(6, 36);
+    facts.view.profile = Some(Profile::new(4, 2).unwrap());
+    let per_drive = facts.view.tuning.repair_rate;
+    // The nine shards can go only to the three other drives of the enclosure.
+    let fail = Change::Fail(Subject::Drive(drive_of(&facts, 1, 0)));
+    let lost = dry_run(&facts, &fail).await.unwrap().shown;
+    assert_eq!(lost.seconds, Some((3 * SHARD).div_ceil(per_drive)));
+    let estimate = durability(&facts);
+    assert_eq!(estimate.repair_rate, 3 * per_drive);
+    let hours = 1.0 / 6.0 + (36 * SHARD) as f64 / (20 * per_drive) as f64 / 3600.0;
+    assert!(
+        (estimate.enclosure_repair_hours - hours).abs() < 0.001,
+        "{estimate:?}"
+    );
+    // No assumption lifts the limit of a drive.
+    facts.view.tuning.repair_rate = u64::MAX;
+    let ceiling = facts.view.tuning.pace_ceiling;
+    assert_eq!(durability(&facts).repair_rate, 3 * ceiling);
+}

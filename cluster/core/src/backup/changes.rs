@@ -1,0 +1,264 @@
+//! The files in which a replica saves the changes of its group (PROTOCOLS 9). Everything blocks.
+//!
+//! A *chain* is the folder `changes/INCARNATION/GROUP`. Its files have the framing of backups:
+//!
+//! - `base-INDEX` has the rows after that log entry: [`Frame::Base`], any [`Frame::Rows`], and
+//!   [`Frame::End`].
+//! - `log-INDEX` has the commands after that entry. They count up to its last [`Frame::Point`].
+//! - `start-INDEX` is a log that continues no earlier one.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use enfilade_placement::{ClusterId, Epoch, Incarnation, PartitionId};
+use serde::{Deserialize, Serialize};
+
+use super::BackupError;
+use super::file::Reader;
+use crate::api::key::RowPrefix;
+use crate::partition::read::PartitionInfo;
+use crate::rows::Row;
+
+/// The name of the folder that holds the chains.
+pub const FOLDER: &str = "changes";
+
+/// The keys of a partition. The root group has the default.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Range {
+    pub epoch: Epoch,
+    pub start: RowPrefix,
+    pub end: Option<RowPrefix>,
+}
+
+impl From<PartitionInfo> for Range {
+    fn from(
+        PartitionInfo {
+            epoch, start, end, ..
+        }: PartitionInfo,
+    ) -> Self {
+        Self { epoch, start, end }
+    }
+}
+
+/// A log entry, and the range of the group after it.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Place {
+    pub index: u64,
+    pub term: u64,
+    pub range: Range,
+}
+
+/// A state to which a group can be restored.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Point {
+    pub place: Place,
+    /// A revision of the root state that knows every volume and bucket of this state.
+    pub revision: u64,
+    /// When it was saved, in milliseconds of Unix time.
+    pub saved_ms: u64,
+}
+
+/// A unit of a file.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Frame {
+    /// The head of a base, with its Unix time in milliseconds.
+    Base(ClusterId, u64),
+    /// Rows of the table with this index in [`crate::rows::Table::ALL`].
+    Rows(
+        u8,
+        #[serde(with = "crate::api::encoding::byte_rows")] Vec<Row>,
+    ),
+    /// The end of a base, with its index.
+    End(u64),
+    /// Encoded commands, each after its big-endian index.
+    Commands(#[serde(with = "crate::api::encoding::byte_rows")] Vec<Row>),
+    /// The state after the commands so far.
+    Point(Point),
+}
+
+/// The kinds of files.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Kind {
+    Base,
+    Log,
+    Start,
+}
+
+impl Kind {
+    const fn word(self) -> &'static str {
+        match self {
+            Self::Base => "base",
+            Self::Log => "log",
+            Self::Start => "start",
+        }
+    }
+}
+
+/// The folder of one group on one drive.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Chain {
+    pub folder: PathBuf,
+    pub incarnation: Incarnation,
+    pub group: PartitionId,
+}
+
+/// The entries of a folder that have UTF-8 names. An unreadable folder has none.
+fn entries(folder: &Path) -> Vec<(String, PathBuf)> {
+    let found = fs::read_dir(folder).into_iter().flatten().flatten();
+    let named = found.filter_map(|one| Some((one.file_name().into_string().ok()?, one.path())));
+    let mut named = Vec::from_iter(named);
+    named.sort();
+    named
+}
+
+impl Chain {
+    /// The chain of a group within a drive's folder of backups.
+    pub fn within(backups: &Path, incarnation: Incarnation, group: PartitionId) -> Self {
+        let folder = backups.join(format!("{FOLDER}/{}/{}", incarnation.get(), group.get()));
+        Self {
+            folder,
+            incarnation,
+            group,
+        }
+    }
+
+    /// The chains within a folder of backups, or within those up to `depth` levels below it.
+    pub fn find(backups: &Path, depth: u32) -> Vec<Self> {
+        let mut chains = Vec::new();
+        let number = |(name, path): (String, PathBuf)| Some((name.parse::<u32>().ok()?, path));
+        for (life, folder) in entries(&backups.join(FOLDER))
+            .into_iter()
+            .filter_map(number)
+        {
+            for (group, folder) in entries(&folder).into_iter().filter_map(number) {
+                chains.push(Self {
+                    folder,
+                    incarnation: Incarnation::new(life),
+                    group: PartitionId::new(group),
+                });
+            }
+        }
+        if depth > 0 {
+            for (_, below) in entries(backups) {
+                chains.extend(Self::find(&below, depth - 1));
+            }
+        }
+        chains
+    }
+
+    pub fn path(&self, (index, kind): (u64, Kind)) -> PathBuf {
+        self.folder.join(format!("{}-{index}", kind.word()))
+    }
+
+    /// The index and kind of each file, in that order.
+    pub fn files(&self) -> Vec<(u64, Kind)> {
+        let parse = |(name, _): (String, PathBuf)| {
+            let (word, index) = name.split_once('-')?;
+            let mut kinds = [Kind::Base, Kind::Log, Kind::Start].into_iter();
+            Some((index.parse().ok()?, kinds.find(|one| one.word() == word)?))
+        };
+        let mut files = Vec::from_iter(entries(&self.folder).into_iter().filter_map(parse));
+        files.sort_unstable();
+        files
+    }
+
+    /// Reads the cluster and the time of a base.
+    pub fn head(&self, index: u64) -> Result<(ClusterId, u64), BackupError> {
+        let path = self.path((index, Kind::Base));
+        match Reader::open(&path)?.next()? {
+            Some(Frame::Base(cluster, saved_ms)) => Ok((cluster, saved_ms)),
+            _ => Err(BackupError::damaged(&path, "the head is missing")),
+        }
+    }
+
+    /// Reads the rows of a base, and returns its length. They are complete only after `Ok`.
+    pub fn read_base(
+        &self,
+        index: u64,
+        take: &mut dyn FnMut(u8, Vec<Row>) -> Result<(), BackupError>,
+    ) -> Result<u64, BackupError> {
+        Self::read_rows(&self.path((index, Kind::Base)), index, take)
+    }
+
+    /// Like [`Self::read_base`], for a base under any name.
+    pub fn read_rows(
+        path: &Path,
+        index: u64,
+        take: &mut dyn FnMut(u8, Vec<Row>) -> Result<(), BackupError>,
+    ) -> Result<u64, BackupError> {
+        let mut reader = Reader::open(path)?;
+        reader.next::<Frame>()?;
+        loop {
+            match reader.next()? {
+                Some(Frame::Rows(table, rows)) => take(table, rows)?,
+                Some(Frame::End(end)) if end == index => return Ok(reader.summary().0),
+                _ => return Err(BackupError::damaged(path, "the end marker is missing")),
+            }
+        }
+    }
+
+    /// Passes on the unbroken sequence of commands and points that follows the entry `after`, until
+    /// `take` returns false. Commands come before their point is known to exist, so the caller must
+    /// stop at an index that an earlier pass has seen a point for.
+    pub fn read_log(
+        &self,
+        mut after: u64,
+        take: &mut dyn FnMut(Change) -> Result<bool, BackupError>,
+    ) -> Result<(), BackupError> {
+        let mut logs = self.files();
+        logs.retain(|(_, kind)| *kind != Kind::Base);
+        let first = logs.partition_point(|(index, _)| *index <= after);
+        let first = logs[..first].last().map_or(0, |(index, _)| *index);
+        // The torn end of one file is repeated by the next, with the same commands.
+        let mut passed = after;
+        for file in logs.into_iter().filter(|(index, _)| *index >= first) {
+            if file.0 > after {
+                break;
+            }
+            for frame in frames(&self.path(file)) {
+                let changes = match frame {
+                    Frame::Commands(commands) => Change::commands(commands, &mut passed),
+                    Frame::Point(point) if point.place.index >= after => {
+                        after = point.place.index;
+                        vec![Change::Point(point)]
+                    }
+                    _ => Vec::new(),
+                };
+                for change in changes {
+                    if !take(change)? {
+                        return Ok(());
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+/// A step of a log.
+#[derive(Debug)]
+pub enum Change {
+    /// An encoded command, and its index.
+    Command(u64, Vec<u8>),
+    Point(Point),
+}
+
+impl Change {
+    /// The commands after the entry `passed`, which moves to the last of them.
+    fn commands(commands: Vec<Row>, passed: &mut u64) -> Vec<Self> {
+        let new = |(index, command): Row| {
+            let index = u64::from_be_bytes(index.try_into().ok()?);
+            let is_new = index > *passed;
+            *passed = index.max(*passed);
+            is_new.then_some(Self::Command(index, command))
+        };
+        commands.into_iter().filter_map(new).collect()
+    }
+}
+
+/// The frames of a log up to its first damage. A crash tears the end, and other replicas have the
+/// rest.
+fn frames(path: &Path) -> impl Iterator<Item = Frame> + use<> {
+    let mut reader = Reader::open(path).ok();
+    std::iter::from_fn(move || reader.as_mut()?.next().ok()?)
+}

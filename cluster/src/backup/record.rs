@@ -1,0 +1,360 @@
+//! Saves the changes of a process's groups on the drives of an enclosure (PROTOCOLS 9). Everything
+//! blocks.
+
+use std::collections::BTreeMap;
+use std::fs::{self, DirBuilder};
+use std::io;
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use enfilade_core::backup::changes::{Chain, Change, Frame, Kind, Place, Point};
+use enfilade_placement::{DriveId, EnclosureId, PartitionId};
+use parking_lot::Mutex;
+
+use super::BackupError;
+use super::file::Writer;
+use super::write::sync;
+use crate::api::MetadataClient as _;
+use crate::api::command::{PartitionCommand, PartitionEnvelope};
+use crate::api::encoding::decode;
+use crate::client::in_process;
+use crate::env;
+use crate::raft::groups::Group;
+use crate::server::MetadataService;
+
+mod bases;
+
+pub use bases::BasePolicy;
+
+/// The length at which a log continues in a new file.
+const LOG_FILE_BYTES: u64 = 64 << 20;
+
+/// Ticks alone are saved once there are this many, so that an idle partition costs no sync.
+const IDLE_ENTRIES: u64 = 64;
+
+/// A drive that can hold chains.
+#[derive(Debug, Clone)]
+pub struct ChainDrive {
+    /// The drive.
+    pub id: DriveId,
+    /// Its folder of backups.
+    pub folder: PathBuf,
+    /// The bytes that logs may add.
+    pub log_space: u64,
+    /// The bytes that a base may add.
+    pub base_space: u64,
+    /// Whether history must give way to objects.
+    pub is_tight: bool,
+}
+
+/// The end of a chain's log.
+#[derive(Debug, Clone)]
+struct Tail {
+    drive: DriveId,
+    /// The last point.
+    last: Place,
+    /// The index from which the log is unbroken.
+    start: u64,
+    /// The index, frames and length of the file to continue. A file is continued only by the run
+    /// that created it, because its end may be torn.
+    file: Option<((u64, Kind), u64, u64)>,
+}
+
+/// Keeps a chain for each group of a process. One thread may save changes while another saves
+/// bases.
+pub struct Recorder {
+    service: MetadataService,
+    enclosure: EnclosureId,
+    tails: Mutex<BTreeMap<PartitionId, Tail>>,
+    /// The drive and index of each group's newest base.
+    bases: Mutex<BTreeMap<PartitionId, (DriveId, u64)>>,
+    /// Since when each chain that is not continued has been known.
+    unused: Mutex<BTreeMap<PathBuf, Duration>>,
+}
+
+impl Recorder {
+    /// A recorder for the drives of an enclosure.
+    pub fn new(service: MetadataService, enclosure: EnclosureId) -> Self {
+        Self {
+            service,
+            enclosure,
+            tails: Mutex::default(),
+            bases: Mutex::default(),
+            unused: Mutex::default(),
+        }
+    }
+
+    fn chain(&self, drive: &ChainDrive, group: PartitionId) -> Chain {
+        let incarnation = self.service.peers().identity().incarnation;
+        Chain::within(&drive.folder, incarnation, group)
+    }
+
+    /// The index of the newest base that the log continues.
+    fn base_of(&self, group: PartitionId, tail: &Tail) -> Option<u64> {
+        let (drive, index) = *self.bases.lock().get(&group)?;
+        (drive == tail.drive && index >= tail.start).then_some(index)
+    }
+
+    /// The name of each file of a drive's chains within its folder, and the length that will not
+    /// change. That is 0 unless the chain is being continued and its group is `wanted`.
+    pub fn files(
+        &self,
+        drive: &ChainDrive,
+        wanted: &dyn Fn(PartitionId) -> bool,
+    ) -> BTreeMap<String, u64> {
+        let (tails, mut files) = (self.tails.lock().clone(), BTreeMap::new());
+        for chain in Chain::find(&drive.folder, 0) {
+            let is_continued =
+                |tail: &&Tail| tail.drive == drive.id && chain == self.chain(drive, chain.group);
+            let tail = tails
+                .get(&chain.group)
+                .filter(is_continued)
+                .filter(|_| wanted(chain.group));
+            for file in chain.files() {
+                let path = chain.path(file);
+                let length = tail.map_or(0, |tail| match tail.file {
+                    Some((open, _, bytes)) if open == file => bytes,
+                    // It has no point yet, so it may be written again.
+                    _ if file.1 != Kind::Base
+                        && file.0 >= tail.last.index
+                        && file != (tail.start, Kind::Start) =>
+                    {
+                        0
+                    }
+                    _ => fs::metadata(&path).map_or(0, |one| one.len()),
+                });
+                let name = path.strip_prefix(&drive.folder).unwrap_or(&path);
+                files.insert(name.to_string_lossy().into_owned(), length);
+            }
+        }
+        files
+    }
+
+    /// Saves all that the groups have applied. Returns whether each can be restored to that state.
+    ///
+    /// # Errors
+    /// When the root group does not respond, or a chain cannot be written. The others are saved.
+    pub fn save_changes(&self, drives: &[ChainDrive]) -> Result<bool, BackupError> {
+        let groups = self.service.groups().all();
+        let is_held = |id: &PartitionId| self.service.groups().get(*id).is_some();
+        let is_served = |tail: &Tail| drives.iter().any(|drive| drive.id == tail.drive);
+        (self.tails.lock()).retain(|id, tail| is_held(id) && is_served(tail));
+        let changed = |group: &Arc<Group>| {
+            let saved = self.tails.lock().get(&group.id).map(|tail| tail.last.index);
+            let is_saved = saved == Some(*group.applied().borrow());
+            // A replica that is being replaced has no place, and the others save its group.
+            let place = (!is_saved).then(|| group.place().ok().flatten()).flatten();
+            Some((Arc::clone(group), place?))
+        };
+        let changed = Vec::from_iter(groups.iter().filter_map(changed));
+        // Read after the places, so that it knows all that they name.
+        let client = in_process::client(&self.service);
+        let view = env::block_on(client.watch_shared(0, Duration::ZERO));
+        let revision = view.map_err(BackupError::Service)?.revision;
+        let (mut failure, mut saved) = (Ok(()), BTreeMap::new());
+        for (group, place) in changed {
+            let point = Point {
+                place,
+                revision,
+                saved_ms: self.service.env().clock.wall_ms(),
+            };
+            let mut tail = self.tails.lock().get(&group.id).cloned();
+            if let Err(error) = self.save(drives, &group, &point, &mut tail) {
+                // Its log must not grow without bound meanwhile.
+                saved.insert(group.id, u64::MAX);
+                (failure, tail) = (Err(error), None);
+            }
+            match tail {
+                Some(tail) => self.tails.lock().insert(group.id, tail),
+                None => self.tails.lock().remove(&group.id),
+            };
+        }
+        let tails = self.tails.lock().clone();
+        saved.extend(tails.iter().map(|(id, tail)| (*id, tail.last.index)));
+        self.service.groups().unsaved.report(self.enclosure, saved);
+        let is_whole = |group: &Arc<Group>| {
+            tails.get(&group.id).is_some_and(|tail| {
+                let base = self.base_of(group.id, tail);
+                base.is_some_and(|base| base <= tail.last.index)
+            })
+        };
+        failure.map(|()| groups.iter().all(is_whole))
+    }
+
+    fn save(
+        &self,
+        drives: &[ChainDrive],
+        group: &Group,
+        point: &Point,
+        tail: &mut Option<Tail>,
+    ) -> Result<(), BackupError> {
+        let usable = |drive: &&ChainDrive| drive.log_space > 0;
+        let drives = Vec::from_iter(drives.iter().filter(usable));
+        let is_usable = |tail: &Tail| drives.iter().any(|drive| drive.id == tail.drive);
+        let known = tail.take().filter(is_usable);
+        let known = known.or_else(|| self.resume(&drives, group, &point.place));
+        let is_new = known.is_none();
+        let tail = tail.insert(match known {
+            Some(known) => known,
+            None => Tail {
+                drive: choose(&drives, group.id)?,
+                last: Place::default(),
+                start: 0,
+                file: None,
+            },
+        });
+        let Some(drive) = drives.iter().find(|drive| drive.id == tail.drive) else {
+            return Ok(());
+        };
+        let chain = self.chain(drive, group.id);
+        // After a restart, a replica applies its last entries again.
+        if point.place.index <= tail.last.index && !is_new {
+            return Ok(());
+        }
+        let base = self.base_of(group.id, tail);
+        let is_whole = base.is_some_and(|base| base <= tail.last.index);
+        if is_whole && is_idle(group, tail.last.index, point.place.index) {
+            return Ok(());
+        }
+        // Files end soon after a base, so that the earlier ones can be removed.
+        tail.file.take_if(|((index, _), _, bytes)| {
+            *bytes >= LOG_FILE_BYTES || (is_whole && base > Some(*index))
+        });
+        // A log from the first entry lets the child of a split take its rows from its parent.
+        if (is_new && group.id == PartitionId::ROOT) || !append(&chain, group, point, tail, is_new)?
+        {
+            (tail.start, tail.file) = (point.place.index, None);
+            tail.last = point.place.clone();
+            append(&chain, group, point, tail, true)?;
+        }
+        Ok(())
+    }
+
+    /// The end of the longest chain that an earlier run has left. A chain that does not match the
+    /// log, because the metadata was set back, is removed.
+    fn resume(&self, drives: &[&ChainDrive], group: &Group, now: &Place) -> Option<Tail> {
+        let tail = |drive: &&ChainDrive| {
+            let chain = self.chain(drive, group.id);
+            let files = chain.files();
+            let mut logs = files.iter().rev().filter(|(_, kind)| *kind != Kind::Base);
+            let last = logs.find_map(|(index, _)| last_place(&chain, *index))?;
+            let entries = group.applied_from(last.index, last.index.min(now.index));
+            let term = entries.ok()?.first().map(|(_, term, _)| *term);
+            if term.is_some_and(|term| term != last.term)
+                || (now.index < last.index && now.term > last.term)
+            {
+                let _ = fs::remove_dir_all(&chain.folder);
+                self.bases.lock().remove(&group.id);
+                return None;
+            }
+            let start = files.iter().rfind(|(_, kind)| *kind == Kind::Start);
+            Some(Tail {
+                drive: drive.id,
+                last,
+                start: start.map_or(0, |(index, _)| *index),
+                file: None,
+            })
+        };
+        let tails = drives.iter().filter_map(tail);
+        tails.max_by_key(|tail| tail.last.index)
+    }
+}
+
+/// Spreads the chains over the drives that have at least half as much space as the emptiest.
+fn choose(drives: &[&ChainDrive], group: PartitionId) -> Result<DriveId, BackupError> {
+    let most = drives.iter().map(|drive| drive.base_space).max();
+    let most = most.ok_or_else(|| no_space(Path::new("the drives")))?;
+    let roomy = Vec::from_iter(drives.iter().filter(|one| one.base_space >= most / 2));
+    Ok(roomy[group.get() as usize % roomy.len()].id)
+}
+
+fn no_space(path: &Path) -> BackupError {
+    let text = "no space for metadata changes: add drives or delete objects";
+    BackupError::io(path)(io::Error::new(io::ErrorKind::StorageFull, text))
+}
+
+/// The last point of the log that is unbroken from an index.
+fn last_place(chain: &Chain, from: u64) -> Option<Place> {
+    let mut last = None;
+    let read = chain.read_log(from, &mut |change| {
+        if let Change::Point(point) = change {
+            last = Some(point.place);
+        }
+        Ok(true)
+    });
+    read.ok().and(last)
+}
+
+/// Whether a partition has applied only a few ticks since an entry.
+fn is_idle(group: &Group, saved: u64, applied: u64) -> bool {
+    let is_tick = |command: &[u8]| {
+        let envelope = decode::<PartitionEnvelope>(command);
+        envelope.is_ok_and(|one| matches!(one.command, PartitionCommand::Tick { .. }))
+    };
+    group.id != PartitionId::ROOT
+        && applied - saved < IDLE_ENTRIES
+        && group.applied_from(saved + 1, applied).is_ok_and(|entries| {
+            entries.len() as u64 == applied - saved
+                && (entries.iter()).all(|(_, _, command)| command.as_deref().is_none_or(is_tick))
+        })
+}
+
+/// Creates a chain's folder durably.
+fn make_folder(chain: &Chain) -> Result<(), BackupError> {
+    if chain.folder.exists() {
+        return Ok(());
+    }
+    let made = (DirBuilder::new().recursive(true).mode(0o700)).create(&chain.folder);
+    made.map_err(BackupError::io(&chain.folder))?;
+    // Up to the drive's own folder.
+    chain.folder.ancestors().skip(1).take(4).try_for_each(sync)
+}
+
+/// Adds the commands up to a point, and the point. Returns false if the log lacks some of them.
+fn append(
+    chain: &Chain,
+    group: &Group,
+    point: &Point,
+    tail: &mut Tail,
+    starts: bool,
+) -> Result<bool, BackupError> {
+    let (mut next, last) = (tail.last.index + 1, point.place.index);
+    let read = |next: u64| {
+        let entries = group.applied_from(next, last);
+        let entries = entries.map_err(BackupError::io(&chain.folder))?;
+        let is_unbroken = entries.first().is_some_and(|(index, ..)| *index == next);
+        Ok::<_, BackupError>((is_unbroken || next > last).then_some(entries))
+    };
+    let Some(mut entries) = read(next)? else {
+        return Ok(false);
+    };
+    let kind = if starts { Kind::Start } else { Kind::Log };
+    let (file, frames, bytes) = tail.file.take().unwrap_or(((next - 1, kind), 0, 0));
+    let mut writer = match frames {
+        0 => make_folder(chain).and_then(|()| Writer::create(&chain.path(file)))?,
+        _ => Writer::append(&chain.path(file), frames)?,
+    };
+    while let Some((index, ..)) = entries.last() {
+        next = index + 1;
+        let row = |(index, _, command): (u64, u64, Option<bytes::Bytes>)| {
+            Some((index.to_be_bytes().to_vec(), command?.to_vec()))
+        };
+        writer.add(&Frame::Commands(
+            entries.into_iter().filter_map(row).collect(),
+        ))?;
+        match read(next)? {
+            Some(more) => entries = more,
+            None => return Ok(false),
+        }
+    }
+    writer.add(&Frame::Point(point.clone()))?;
+    let total = writer.frames();
+    let (added, _) = writer.finish()?;
+    if frames == 0 {
+        sync(&chain.folder)?;
+    }
+    (tail.last, tail.file) = (point.place.clone(), Some((file, total, bytes + added)));
+    Ok(true)
+}

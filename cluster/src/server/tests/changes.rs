@@ -1,0 +1,208 @@
+//! Restores from saved changes, in which the nodes load the partitions (PROTOCOLS 9). They run in
+//! real time, because a recorder waits for the root group on a blocking thread.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use enfilade_core::backup::changes::{Chain, Kind};
+use enfilade_core::testing::{check, until};
+use enfilade_placement::{BucketId, DriveId, EnclosureId, PartitionId};
+use tempfile::TempDir;
+
+use super::backup::{bytes, key, write_all};
+use super::harness::{Cluster, bucket, get};
+use super::replicas::view;
+use super::splits::split;
+use crate::backup::{BasePolicy, ChainDrive, Recorder, SavedRoot, load, write};
+use crate::env::Env;
+
+/// A drive for each replica, and its recorder.
+struct Drives {
+    folder: TempDir,
+    recorders: Vec<(u32, Arc<Recorder>)>,
+}
+
+impl Drives {
+    fn of(cluster: &Cluster) -> Self {
+        let (folder, recorders) = (TempDir::new().unwrap(), Vec::new());
+        let mut drives = Self { folder, recorders };
+        drives.restart(cluster);
+        drives
+    }
+
+    fn restart(&mut self, cluster: &Cluster) {
+        let start = |(id, service): (u32, &crate::server::MetadataService)| {
+            (
+                id,
+                Arc::new(Recorder::new(service.clone(), EnclosureId::new(id))),
+            )
+        };
+        self.recorders = cluster.services().map(start).collect();
+    }
+
+    fn backups(&self, id: u32) -> PathBuf {
+        self.folder.path().join(format!("{id}/meta-backups"))
+    }
+
+    /// One round on every node, with new bases where they are missing if `bases` is set.
+    async fn save(&self, cluster: &Cluster, bases: bool) -> bool {
+        let (mut is_whole, view) = (true, view(&cluster.client()).await);
+        for (id, recorder) in self.recorders.clone() {
+            let drives = [ChainDrive {
+                id: DriveId::new(id.into()),
+                folder: self.backups(id),
+                log_space: u64::MAX,
+                base_space: u64::MAX,
+                is_tight: false,
+            }];
+            let (view, interval) = (view.clone(), Duration::from_secs(3600));
+            let round = move || {
+                if bases {
+                    recorder.save_changes(&drives).unwrap();
+                    let policy = BasePolicy {
+                        interval,
+                        history: interval,
+                    };
+                    recorder
+                        .save_bases((&drives, &view), (policy, true), &|| true)
+                        .unwrap();
+                }
+                recorder.save_changes(&drives).unwrap()
+            };
+            is_whole &= tokio::task::spawn_blocking(round).await.unwrap();
+        }
+        is_whole
+    }
+
+    fn newest(&self, cluster: &Cluster, until_ms: u64) -> SavedRoot {
+        let id = cluster.service(1).peers().identity().cluster;
+        let root = SavedRoot::newest(id, (None, &[self.backups(1)]), until_ms);
+        root.unwrap().unwrap()
+    }
+
+    /// Loses all replicas, and restores.
+    async fn restore(&mut self, cluster: &mut Cluster, root: SavedRoot) {
+        let ids = Vec::from_iter(cluster.services().map(|(id, _)| id));
+        self.recorders.clear();
+        for id in &ids {
+            cluster.kill(*id).await;
+            cluster.wipe(*id).await;
+        }
+        root.restore(&cluster.next_life(1)).unwrap();
+        cluster.configure();
+        for id in &ids {
+            cluster.revive(*id).await;
+        }
+        let loads = cluster.services().map(async |(id, service)| {
+            until("a node has loaded", async || {
+                load(service, vec![self.backups(id)]).await
+            })
+            .await;
+        });
+        futures::future::join_all(loads).await;
+    }
+}
+
+async fn start(replicas: u32) -> (Cluster, BucketId) {
+    let cluster = Cluster::start(replicas).await;
+    for id in 1..=replicas {
+        cluster.enter(id).await;
+    }
+    let bucket = bucket(&*cluster.client(), "bucket").await;
+    (cluster, bucket)
+}
+
+/// Checks that exactly the first `count` keys exist.
+async fn has_first(cluster: &Cluster, bucket: BucketId, count: u32) {
+    let client = cluster.client();
+    for number in 0..count + 10 {
+        let expected = (number < count).then(|| bytes(number));
+        assert_eq!(
+            get(&*client, bucket, &key(number)).await,
+            expected,
+            "{number}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn every_saved_write_is_restored_also_in_the_children_of_splits_without_a_base() {
+    let (mut cluster, bucket) = start(3).await;
+    let (mut drives, client) = (Drives::of(&cluster), cluster.client());
+    write_all(&client, bucket, 0..30).await;
+    assert!(!drives.save(&cluster, false).await, "there is no base yet");
+    until("all is saved", async || {
+        check(drives.save(&cluster, true).await, |is| *is)
+    })
+    .await;
+    write_all(&client, bucket, 30..60).await;
+    split(&cluster, &client, bucket, &key(20)).await;
+    drives.restart(&cluster);
+    drives.save(&cluster, false).await;
+    split(&cluster, &client, bucket, &key(50)).await;
+    write_all(&client, bucket, 60..90).await;
+    assert!(!drives.save(&cluster, false).await);
+    drives.save(&cluster, false).await;
+    write_all(&client, bucket, 90..95).await;
+    let root = drives.newest(&cluster, u64::MAX);
+    drives.restore(&mut cluster, root).await;
+    has_first(&cluster, bucket, 90).await;
+    assert_eq!(view(&cluster.client()).await.partitions.len(), 3);
+    cluster.stop().await;
+}
+
+#[tokio::test]
+async fn a_restore_stops_at_the_given_time_and_at_a_torn_end() {
+    for tears in [false, true] {
+        let (mut cluster, bucket) = start(1).await;
+        let (mut drives, client) = (Drives::of(&cluster), cluster.client());
+        drives.save(&cluster, true).await;
+        write_all(&client, bucket, 0..10).await;
+        drives.save(&cluster, false).await;
+        drives.save(&cluster, false).await;
+        let clock = Env::real().clock;
+        let time = clock.wall_ms();
+        until("the clock has moved", async || {
+            check(clock.wall_ms(), |now| *now > time)
+        })
+        .await;
+        write_all(&client, bucket, 10..20).await;
+        drives.save(&cluster, false).await;
+        if tears {
+            let mut chains = Chain::find(&drives.backups(1), 0).into_iter();
+            let chain = chains.find(|one| one.group != PartitionId::ROOT).unwrap();
+            let last = chain
+                .files()
+                .into_iter()
+                .rfind(|(_, kind)| *kind != Kind::Base);
+            let path = chain.path(last.unwrap());
+            let bytes = std::fs::read(&path).unwrap();
+            std::fs::write(path, &bytes[..bytes.len() - 1]).unwrap();
+        }
+        let root = drives.newest(&cluster, if tears { u64::MAX } else { time });
+        drives.restore(&mut cluster, root).await;
+        has_first(&cluster, bucket, 10).await;
+        cluster.stop().await;
+    }
+}
+
+#[tokio::test]
+async fn the_partitions_of_a_full_backup_are_spread_over_the_nodes() {
+    let (mut cluster, bucket) = start(3).await;
+    let (mut drives, client) = (Drives::of(&cluster), cluster.client());
+    write_all(&client, bucket, 0..30).await;
+    for at in [10, 20] {
+        split(&cluster, &client, bucket, &key(at)).await;
+    }
+    let folder = drives.folder.path().join("backup");
+    write(&*client, &folder, &Env::real()).await.unwrap();
+    drives
+        .restore(&mut cluster, SavedRoot::of_backup(&folder).unwrap())
+        .await;
+    assert!(cluster.services().all(|(_, service)| {
+        (service.groups().all().iter()).any(|group| group.id != PartitionId::ROOT)
+    }));
+    has_first(&cluster, bucket, 30).await;
+    cluster.stop().await;
+}

@@ -1,0 +1,289 @@
+#!/usr/bin/env python3
+"""Measures what must not grow with the size of a cluster. Needs boto3.
+
+    bench-scale.py ENFILADE idle [OBJECTS]  idle CPU, status, saved changes and memory at N and 10 N
+    bench-scale.py ENFILADE rebuild         a lost drive, with 6 and 24 drives in an enclosure
+    bench-scale.py ENFILADE restore         metadata that exceeds each node's capacity, under load
+    bench-scale.py ENFILADE merge           sparse volumes, and a backup from before their merge
+
+Each starts temporary clusters on loopback, prints its figures, and fails if one is out of bounds.
+N is 200,000 objects by default, with a partition for 10,000 and a volume for 200 of them.
+"""
+
+import asyncio
+import json
+import os
+import random
+import re
+import shutil
+import signal
+import statistics
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any
+
+import boto3
+
+ROOT, SECRET, BUCKET = "benchroot", "benchpassword", "bench"
+MIB, CONNECTIONS = 1 << 20, 64
+
+
+def key(number: int) -> str:
+    return f"{number:08}"
+
+
+def body(number: int, size: int) -> bytes:
+    """Content that the metadata store cannot compress."""
+    return random.Random(number).randbytes(size)
+
+
+def until(test: Callable[[], object], seconds: float = 900) -> float:
+    start = time.monotonic()
+    while not test():
+        if time.monotonic() > start + seconds:
+            sys.exit("timed out")
+        time.sleep(0.2)
+    return time.monotonic() - start
+
+
+def require(holds: bool, what: str) -> None:
+    if not holds:
+        sys.exit(f"failed: {what}")
+
+
+class Cluster:
+    def __init__(self, program: str, folder: Path, flags: list[str]) -> None:
+        self.program, self.folder, self.flags = program, folder, flags
+        self.data = folder / "data"
+        self.start()
+        s3 = boto3.client(
+            "s3",
+            "us-east-1",
+            endpoint_url=f"http://{self.run['s3']}",
+            aws_access_key_id=ROOT,
+            aws_secret_access_key=SECRET,
+        )
+        s3.create_bucket(Bucket=BUCKET)
+        resource = f"arn:aws:s3:::{BUCKET}/*"
+        allow = {"Effect": "Allow", "Principal": "*", "Action": "s3:*", "Resource": resource}
+        policy = {"Version": "2012-10-17", "Statement": [allow]}
+        s3.put_bucket_policy(Bucket=BUCKET, Policy=json.dumps(policy))
+
+    def start(self) -> None:
+        up = [self.program, "up", "--s3", "127.0.0.1:0", "--admin", "127.0.0.1:0", *self.flags]
+        log = self.folder / "log"
+        with log.open("w") as out:
+            self.server = subprocess.Popen(
+                up, cwd=self.folder, stdout=out, stderr=out, start_new_session=True
+            )
+        until(lambda: "is ready" in log.read_text() or self.server.poll() is not None)
+        require(self.server.poll() is None, log.read_text())
+        self.run = json.loads((self.data / "run.json").read_text())
+
+    def kill(self) -> None:
+        if self.server.poll() is None:
+            children = Path(f"/proc/{self.server.pid}/task").glob("*/children")
+            pids = [int(pid) for file in children for pid in file.read_text().split()]
+            for pid in [self.server.pid, *pids]:
+                os.kill(pid, signal.SIGKILL)
+            self.server.wait()
+
+    def admin(self, *words: str) -> Any:
+        """The command's JSON; None if it fails."""
+        command = [self.program, *words, "--json", "--admin", f"http://{self.run['admin']}"]
+        done = subprocess.run(command, capture_output=True, check=False)
+        return json.loads(done.stdout) if done.returncode == 0 else None
+
+    def send(self, method: str, numbers: Iterable[int], size: Callable[[int], int]) -> None:
+        """Writes, deletes or verifies objects, with anonymous requests."""
+        address, queue = self.run["s3"], iter(numbers)
+
+        async def connection() -> None:
+            host, port = address.rsplit(":", 1)
+            reader, writer = await asyncio.open_connection(host, int(port))
+            for number in queue:
+                content = body(number, size(number))
+                sent = content if method == "PUT" else b""
+                head = f"{method} /{BUCKET}/{key(number)} HTTP/1.1\r\nHost: {address}\r\n"
+                for _ in range(60):
+                    writer.write(f"{head}Content-Length: {len(sent)}\r\n\r\n".encode() + sent)
+                    response = await reader.readuntil(b"\r\n\r\n")
+                    length = re.search(rb"(?i)content-length: (\d+)", response)
+                    got = await reader.readexactly(int(length[1]) if length else 0)
+                    if not response.startswith(b"HTTP/1.1 503"):
+                        break
+                    writer.close()
+                    await asyncio.sleep(1)
+                    reader, writer = await asyncio.open_connection(host, int(port))
+                require(response.startswith(b"HTTP/1.1 20"), f"{method} {number}: {got!r}")
+                require(method != "GET" or got == content, f"the content of {number}")
+            writer.close()
+
+        async def run() -> None:
+            await asyncio.gather(*(connection() for _ in range(CONNECTIONS)))
+
+        asyncio.run(run())
+
+    def split(self, numbers: Iterable[int]) -> None:
+        """Splits the last partition at each of some ascending keys."""
+        for number in numbers:
+
+            def is_split(at: str = f"{BUCKET}/{key(number)}") -> bool:
+                groups = self.admin("partition", "list")[1:]
+                last = next(group for group in groups if not group["range"][1])
+                is_done: bool = last["range"][0] == at
+                return is_done or bool(
+                    self.admin("partition", "split", str(last["id"]), "--at", at)
+                )
+
+            until(is_split)
+
+    def cpu(self) -> float:
+        fields = Path(f"/proc/{self.server.pid}/stat").read_text().rsplit(")", 1)[1].split()
+        return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
+
+    def saved_bytes(self, kinds: str) -> int:
+        pattern = f"enclosures/1/**/meta-backups/changes/*/*/{kinds}"
+        return sum(file.stat().st_size for file in self.data.glob(pattern))
+
+    def sealed(self) -> int:
+        return sum(volume["state"] == "sealed" for volume in self.admin("volume", "list"))
+
+    def restore(self, *words: str) -> float:
+        """Loses all metadata replicas, and returns the time until the cluster accepts writes."""
+        self.kill()
+        for meta in self.data.glob("enclosures/*/meta"):
+            shutil.rmtree(meta)
+        start, restore = time.monotonic(), [self.program, "meta", "restore", *words]
+        until(lambda: subprocess.call(restore, cwd=self.folder) == 0, 5)
+        self.start()
+        until(lambda: self.admin("meta", "restore", "finish"))
+        return time.monotonic() - start
+
+
+@contextmanager
+def cluster(program: str, flags: str) -> Iterator[Cluster]:
+    with tempfile.TemporaryDirectory() as folder:
+        started = Cluster(program, Path(folder), flags.split())
+        try:
+            yield started
+        finally:
+            started.kill()
+
+
+def idle_figures(program: str, objects: int) -> list[float]:
+    def size(number: int) -> int:
+        return 270_000 if number % 50 == 0 else 16
+
+    flags = "--enclosures 3 --drives 1 --profile 2+1 --volume-target 1MiB"
+    with cluster(program, flags) as one:
+        one.split(range(10_000, objects, 10_000))
+        one.send("PUT", (number * 7919 % objects for number in range(objects)), size)
+        time.sleep(90)
+        before = one.cpu()
+        time.sleep(60)
+        idle = (one.cpu() - before) / 60
+        status = statistics.median(until(lambda: one.admin("status")) for _ in range(9))
+        saved = one.saved_bytes("[ls]*")
+        one.send("PUT", range(1, objects, objects // 2000), lambda _: 16)
+        time.sleep(12)
+        saved = one.saved_bytes("[ls]*") - saved
+        process = Path(f"/proc/{one.server.pid}/status").read_text()
+        peak = int(process.split("VmHWM:")[1].split()[0]) / 1024
+        print(
+            f"{objects} objects, {len(one.admin('partition', 'list')) - 1} partitions, "
+            f"{one.sealed()} volumes: idle {idle:.1%} of a core, status {status * 1000:.0f} ms, "
+            f"{saved} bytes saved for 2000 writes, at most {peak:.0f} MiB"
+        )
+        return [idle, status, saved]
+
+
+def idle(program: str, objects: str = "200000") -> None:
+    small, large = (idle_figures(program, int(objects) * factor) for factor in (1, 10))
+    subprocess.check_call([program, "memory", "--drives", "3", "--clients", str(CONNECTIONS)])
+    ratios = [after / before for before, after in zip(small, large, strict=True)]
+    print("ratios of idle CPU, status and saved bytes:", *(f"{one:.2f}" for one in ratios))
+    require(max(ratios) <= 2, "a cost has more than doubled")
+
+
+def rebuild_seconds(program: str, drives: int) -> float:
+    flags = f"--enclosures 3 --drives {drives} --profile 2+1 --drive-capacity 1GiB"
+    with cluster(program, f"{flags} --volume-target 1MiB --limit rebuild_rate=256KiB/s") as one:
+        one.send("PUT", range(96 * drives * 2), lambda _: MIB // 2)
+        one.admin("settings", "set", "--pace-floor", "256KiB", "--pace-ceiling", "256KiB")
+        listed = sorted(one.admin("drive", "list"), key=lambda drive: drive["shards"])
+        lost = listed[len(listed) // 2]["id"]
+        plan = one.admin("plan", "fail", "--drive", lost)
+        one.admin("drive", "fail", lost)
+
+        def is_whole() -> bool:
+            sealed = (it for it in one.admin("volume", "list") if it["state"] == "sealed")
+            return all(it and it["drive"] != lost for volume in sealed for it in volume["members"])
+
+        took, mib = until(is_whole), plan["rebuilt_bytes"] / MIB
+        print(f"{drives} drives: {mib:.0f} MiB in {took:.0f} s, predicted {plan['seconds']} s")
+        require(1 / 1.5 <= plan["seconds"] / took <= 1.5, "the prediction is off")
+        return float(took / mib)
+
+
+def rebuild(program: str) -> None:
+    ratio = rebuild_seconds(program, 6) / rebuild_seconds(program, 24)
+    print(f"24 drives rebuild {ratio:.1f} times as fast as 6")
+    require(ratio >= 3, "the rebuild does not scale")
+
+
+def restore(program: str) -> None:
+    capacity, objects, size = 512 * MIB, 36_000, 16_000
+    flags = f"--processes --enclosures 9 --drives 1 --meta-capacity {capacity}"
+    with cluster(program, flags) as one:
+        one.split(range(objects // 18, objects - 18, objects // 18))
+        time.sleep(60)
+        one.send("PUT", (number * 7919 % objects for number in range(objects)), lambda _: size)
+        acknowledged, start = [], time.monotonic()
+        while time.monotonic() < start + 70:
+            number = objects + len(acknowledged)
+            one.send("PUT", [number], lambda _: size)
+            acknowledged.append((number, time.monotonic()))
+        end = time.monotonic()
+        took = one.restore("--latest")
+        older = [number for number, at in acknowledged if at < end - 60]
+        one.send("GET", [*range(objects), *older], lambda _: size)
+        print(
+            f"restored {objects * size // MIB} MiB onto {capacity // MIB} MiB nodes in {took:.0f} s"
+        )
+
+
+def merge(program: str) -> None:
+    flags = "--enclosures 3 --drives 1 --profile 2+1 --volume-target 4MiB --limit garbage_grace=90s"
+    with cluster(program, flags) as one:
+        kept = range(0, 2000, 10)
+        one.send("PUT", range(2000), lambda _: 200_000)
+        backup, before = str(one.folder / "backup"), one.sealed()
+        require(one.admin("meta", "backup", backup), "the backup")
+        one.send("DELETE", (number for number in range(2000) if number not in kept), lambda _: 0)
+        took = until(lambda: one.sealed() <= before / 4)
+        print(f"{before} volumes became {one.sealed()} in {took:.0f} s")
+        one.restore(backup)
+        one.send("GET", kept, lambda _: 200_000)
+        print(f"the earlier backup restored all {len(kept)} remaining objects")
+
+
+def main() -> None:
+    runs: dict[str, Callable[..., None]] = {
+        run.__name__: run for run in (idle, rebuild, restore, merge)
+    }
+    if len(sys.argv) < 3 or sys.argv[2] not in runs:
+        sys.exit(__doc__)
+    os.environ.update(
+        ENFILADE_ROOT_USER=ROOT, ENFILADE_ROOT_PASSWORD=SECRET, AWS_EC2_METADATA_DISABLED="true"
+    )
+    runs[sys.argv[2]](os.path.abspath(sys.argv[1]), *sys.argv[3:])
+
+
+if __name__ == "__main__":
+    main()

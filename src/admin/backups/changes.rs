@@ -1,0 +1,146 @@
+//! How recently the metadata replicas have saved their changes.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use enfilade_core::api::level::Level;
+use enfilade_core::api::root::RootView;
+use enfilade_core::env::Env;
+use enfilade_host::transport::Transport;
+use enfilade_placement::{EnclosureId, EnclosureState};
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+
+use super::report_of;
+
+/// `status` warns about a replica that has not saved or uploaded its changes for this long.
+const OVERDUE: Duration = Duration::from_secs(600);
+
+/// Full backups are taken every interval up to this size, and proportionally less often beyond it.
+const FULL_BYTES: u64 = 1 << 30;
+
+/// The progress of each replica of this process.
+static PROGRESS: Mutex<BTreeMap<EnclosureId, Progress>> = Mutex::new(BTreeMap::new());
+
+/// The progress of a replica, in milliseconds of Unix time.
+#[derive(Debug, Clone, Copy)]
+pub struct Progress {
+    started_ms: u64,
+    /// All its groups can be restored to this time.
+    pub saved_ms: Option<u64>,
+    /// The backup tier has its changes up to this time, or there is none.
+    pub tier_ms: u64,
+}
+
+/// The progress of a replica in a [`super::Report`]. It holds ages, so that clocks need not agree.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Changes {
+    /// The age of the state to which all its groups can be restored.
+    pub age_ms: Option<u64>,
+    /// Whether saving them keeps failing.
+    pub overdue: bool,
+    /// Whether the backup tier is far behind.
+    pub tier_overdue: bool,
+}
+
+/// Changes the progress of a replica that saves its changes.
+pub fn update(replica: EnclosureId, change: impl FnOnce(&mut Progress)) {
+    let now_ms = Env::real().clock.wall_ms();
+    let new = Progress {
+        started_ms: now_ms,
+        saved_ms: None,
+        tier_ms: now_ms,
+    };
+    change(PROGRESS.lock().entry(replica).or_insert(new));
+}
+
+pub(super) fn withdraw(replica: EnclosureId) {
+    PROGRESS.lock().remove(&replica);
+}
+
+pub(super) fn local(replica: EnclosureId) -> Option<Changes> {
+    let (found, now_ms) = (*PROGRESS.lock().get(&replica)?, Env::real().clock.wall_ms());
+    let is_overdue = |ms: u64| Duration::from_millis(now_ms.saturating_sub(ms)) > OVERDUE;
+    Some(Changes {
+        age_ms: found.saved_ms.and_then(|ms| now_ms.checked_sub(ms)),
+        overdue: is_overdue(found.saved_ms.unwrap_or(found.started_ms)),
+        tier_overdue: is_overdue(found.tier_ms),
+    })
+}
+
+fn groups(view: &RootView) -> impl Iterator<Item = &[EnclosureId]> {
+    let partitions = view.partitions.values().map(|one| &one.replicas[..]);
+    partitions.chain([&view.replicas.root[..]])
+}
+
+/// The factor by which full backups of this size are taken less often, because the saved changes
+/// make up for them. That needs drives beside every replica.
+pub fn stretch(view: &RootView, full_bytes: u64) -> u32 {
+    let drives = view.topology.drives.values();
+    let hosts = BTreeSet::from_iter(drives.map(|drive| drive.enclosure));
+    let are_saved = Level::new(view.level) >= Level::THIRD
+        && groups(view).flatten().all(|host| hosts.contains(host));
+    let factor = u32::try_from(full_bytes.div_ceil(FULL_BYTES)).unwrap_or(u32::MAX);
+    if are_saved { factor.max(1) } else { 1 }
+}
+
+/// The progress of the whole cluster; `None` if no replica saves changes.
+pub(super) async fn of_cluster(view: &RootView, transport: &Transport) -> Option<Changes> {
+    if Level::new(view.level) < Level::THIRD {
+        return None;
+    }
+    let ask = async |id: EnclosureId| {
+        if let Some(changes) = local(id) {
+            return Some((id, changes));
+        }
+        let enclosure = view.topology.enclosures.get(&id);
+        enclosure.filter(|one| one.state < EnclosureState::Down)?;
+        Some((id, report_of(view, transport, id).await?.changes?))
+    };
+    let hosts = BTreeSet::from_iter(groups(view).flatten().copied());
+    let answers = futures::future::join_all(hosts.into_iter().map(&ask)).await;
+    combine(groups(view), &answers.into_iter().flatten().collect())
+}
+
+/// Every majority of a group's replicas includes one that has each acknowledged change.
+fn combine<'a>(
+    groups: impl Iterator<Item = &'a [EnclosureId]>,
+    answers: &BTreeMap<EnclosureId, Changes>,
+) -> Option<Changes> {
+    let age = |hosts: &[EnclosureId]| {
+        let mut ages = Vec::from_iter(hosts.iter().filter_map(|id| answers.get(id)?.age_ms));
+        ages.sort_unstable();
+        ages.get(hosts.len() / 2).copied()
+    };
+    let ages: Option<Vec<u64>> = groups.map(age).collect();
+    (!answers.is_empty()).then(|| Changes {
+        age_ms: ages.and_then(|ages| ages.into_iter().max()),
+        overdue: answers.values().any(|one| one.overdue),
+        tier_overdue: answers.values().any(|one| one.tier_overdue),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_age_is_that_of_the_oldest_majority() {
+        let groups = [[1, 2, 3], [3, 4, 5]].map(|hosts| hosts.map(EnclosureId::new));
+        let age = |ages: &[(u32, u64)]| {
+            let answer = |&(id, age_ms): &(u32, u64)| {
+                let changes = Changes {
+                    age_ms: Some(age_ms),
+                    overdue: false,
+                    tier_overdue: false,
+                };
+                (EnclosureId::new(id), changes)
+            };
+            let answers = ages.iter().map(answer).collect();
+            combine(groups.iter().map(|hosts| &hosts[..]), &answers)?.age_ms
+        };
+        assert_eq!(age(&[(1, 1), (2, 900), (3, 3), (4, 5)]), Some(5));
+        assert_eq!(age(&[(1, 1), (2, 900), (4, 5), (5, 2)]), Some(900));
+        assert_eq!(age(&[(1, 1), (2, 1), (3, 1)]), None);
+    }
+}

@@ -1,0 +1,138 @@
+//! Restores from saved changes.
+
+use std::path::Path;
+use std::time::Instant;
+
+use enfilade_core::testing::eventually;
+
+use crate::cluster::{Cluster, bytes, run};
+use crate::objects::{get, put};
+use crate::restore::until_told;
+
+const BUCKET: &str = "scale";
+const SMALL: [&str; 6] = ["--profile", "2+1", "--enclosures", "4", "--drives", "1"];
+
+/// Inline and erasure-coded objects, in turn.
+fn body(number: u64) -> Vec<u8> {
+    bytes(
+        number,
+        if number.is_multiple_of(2) {
+            500
+        } else {
+            50_000
+        },
+    )
+}
+
+/// Removes every replica, and restores.
+async fn restore(cluster: &mut Cluster, from: &[&str]) {
+    let data = cluster.data();
+    for enclosure in std::fs::read_dir(data.join("enclosures")).unwrap() {
+        let _ = std::fs::remove_dir_all(enclosure.unwrap().path().join("meta"));
+    }
+    let order = [&["meta", "restore", "--data", data.to_str().unwrap()], from].concat();
+    let restored = run(&order).await;
+    assert!(
+        restored.status.success(),
+        "{}",
+        String::from_utf8_lossy(&restored.stderr)
+    );
+    cluster.up().await;
+    until_told(cluster).await;
+    eventually(|| async { cluster.admin(&["meta", "restore", "finish"]).await.is_ok() }).await;
+}
+
+/// Waits until the status reports that all earlier changes are saved.
+async fn until_saved(cluster: &Cluster) {
+    let since = Instant::now();
+    eventually(|| async {
+        let waited = since.elapsed().as_secs();
+        let age = cluster.status().await["backups"]["changes_age_seconds"].as_u64();
+        age.is_some_and(|age| age + 6 < waited)
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_cluster_that_loses_all_replicas_under_load_is_restored_with_its_saved_writes() {
+    let mut cluster = Cluster::start(&[&SMALL[..], &["--processes"]].concat()).await;
+    let client = cluster.client();
+    client.create_bucket().bucket(BUCKET).send().await.unwrap();
+    for number in 0..40 {
+        put(&client, BUCKET, &format!("{number:02}"), &body(number)).await;
+        if number == 30 {
+            let split = ["partition", "split", "1", "--at", "scale/20"];
+            cluster.admin(&split).await.unwrap();
+        }
+    }
+    let writer = client.clone();
+    let load = tokio::spawn(async move {
+        for number in 100.. {
+            let write = writer.put_object().bucket(BUCKET).key(number.to_string());
+            let _ = write.body(body(number).into()).send().await;
+            tokio::time::sleep(std::time::Duration::from_millis(50)).await;
+        }
+    });
+    until_saved(&cluster).await;
+    cluster.kill_all().await;
+    load.abort();
+    restore(&mut cluster, &["--latest"]).await;
+    let client = cluster.client();
+    for number in 0..40 {
+        assert!(get(&client, BUCKET, &format!("{number:02}")).await == body(number));
+    }
+    cluster.await_health(true).await;
+    put(&client, BUCKET, "after", &body(1)).await;
+    cluster.stop().await;
+}
+
+/// Whether the changes below a folder hold some text.
+fn holds(folder: &Path, text: &[u8]) -> bool {
+    let mut paths = std::fs::read_dir(folder).into_iter().flatten().flatten();
+    paths.any(|entry| match std::fs::read(entry.path()) {
+        Ok(bytes) => bytes.windows(text.len()).any(|window| window == text),
+        Err(_) => holds(&entry.path(), text),
+    })
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_cluster_is_restored_from_the_changes_on_its_backup_tier() {
+    let mut cluster = Cluster::start(&SMALL).await;
+    let (client, tier) = (cluster.client(), cluster.data().with_file_name("tier"));
+    let (folder, set) = (
+        tier.to_str().unwrap(),
+        ["settings", "set", "--backup-tier", "vault"],
+    );
+    assert!(
+        cluster
+            .admin(&set)
+            .await
+            .unwrap_err()
+            .contains("not a tier")
+    );
+    std::fs::create_dir(&tier).unwrap();
+    cluster
+        .admin(&["tier", "add", "vault", folder])
+        .await
+        .unwrap();
+    assert_eq!(cluster.admin(&set).await.unwrap()["backup_tier"], "vault");
+    let refused = cluster
+        .admin(&["tier", "remove", "vault"])
+        .await
+        .unwrap_err();
+    assert!(refused.contains("backup tier"), "{refused}");
+    client.create_bucket().bucket(BUCKET).send().await.unwrap();
+    put(&client, BUCKET, "only-here", &body(1)).await;
+    until_saved(&cluster).await;
+    client
+        .create_bucket()
+        .bucket("last-change")
+        .send()
+        .await
+        .unwrap();
+    eventually(|| async { holds(&tier, b"only-here") && holds(&tier, b"last-change") }).await;
+    cluster.stop().await;
+    restore(&mut cluster, &["--latest", folder]).await;
+    assert!(get(&cluster.client(), BUCKET, "only-here").await == body(1));
+    cluster.stop().await;
+}
