@@ -47,7 +47,7 @@ def until(test: Callable[[], object], seconds: float = 900) -> float:
     while not test():
         if time.monotonic() > start + seconds:
             sys.exit("timed out")
-        time.sleep(0.2)
+        time.sleep(0.5)
     return time.monotonic() - start
 
 
@@ -200,6 +200,7 @@ def idle_figures(program: str, objects: int) -> list[float]:
             f"{one.sealed()} volumes: idle {idle:.1%} of a core, status {status * 1000:.0f} ms, "
             f"{saved} bytes saved for 2000 writes, at most {peak:.0f} MiB"
         )
+        print(f"restored in {one.restore('--latest'):.0f} s")
         return [idle, status, saved]
 
 
@@ -219,7 +220,7 @@ def rebuild_seconds(program: str, drives: int) -> float:
         listed = sorted(one.admin("drive", "list"), key=lambda drive: drive["shards"])
         lost = listed[len(listed) // 2]["id"]
         plan = one.admin("plan", "fail", "--drive", lost)
-        one.admin("drive", "fail", lost)
+        require(one.admin("drive", "fail", lost, "--force"), "drive fail")
 
         def is_whole() -> bool:
             sealed = (it for it in one.admin("volume", "list") if it["state"] == "sealed")
@@ -244,7 +245,8 @@ def restore(program: str) -> None:
         one.split(range(objects // 18, objects - 18, objects // 18))
         time.sleep(60)
         one.send("PUT", (number * 7919 % objects for number in range(objects)), lambda _: size)
-        acknowledged, start = [], time.monotonic()
+        acknowledged: list[tuple[int, float]] = []
+        start = time.monotonic()
         while time.monotonic() < start + 70:
             number = objects + len(acknowledged)
             one.send("PUT", [number], lambda _: size)

@@ -158,7 +158,9 @@ async fn report_of(view: &RootView, transport: &Transport, id: EnclosureId) -> O
 
 /// The reports of the enclosures that take backups.
 async fn reports(view: &RootView, transport: &Transport) -> Vec<Option<Report>> {
-    let asked = chosen(view)
+    let asked = Some(chosen(view)).filter(|ids| !ids.is_empty());
+    let asked = asked
+        .unwrap_or_else(|| savers(view))
         .into_iter()
         .map(|id| report_of(view, transport, id));
     futures::future::join_all(asked).await
@@ -239,8 +241,17 @@ impl fmt::Display for Summary {
 /// The m+1 enclosures that take backups: those with the lowest ids, spread over the chains, among
 /// the enclosures that run and have a healthy drive. m is the largest of any storage class.
 pub fn chosen(view: &RootView) -> Vec<EnclosureId> {
+    choose(view, &[DriveState::Healthy])
+}
+
+/// Like [`chosen`], but full drives count too. These save the changes of a single-process cluster.
+pub fn savers(view: &RootView) -> Vec<EnclosureId> {
+    choose(view, &[DriveState::Healthy, DriveState::Full])
+}
+
+fn choose(view: &RootView, states: &[DriveState]) -> Vec<EnclosureId> {
     let drives = view.topology.drives.values();
-    let healthy = drives.filter(|drive| drive.state == DriveState::Healthy);
+    let healthy = drives.filter(|drive| states.contains(&drive.state));
     let with_drive: BTreeSet<EnclosureId> = healthy.map(|drive| drive.enclosure).collect();
     let mut per_chain: BTreeMap<_, usize> = BTreeMap::new();
     let mut ranked = Vec::new();

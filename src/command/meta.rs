@@ -179,7 +179,7 @@ fn list(args: &ListArgs) -> Result<()> {
     let changes = backups::newest_changes(cluster, (None, &drives), u64::MAX)?;
     let changes = changes.map_or_else(String::new, |root| {
         let age = duration(now_ms.saturating_sub(root.saved_ms) / 1000);
-        format!("changes were saved until {age} ago; `enfilade meta restore --latest` uses them\n")
+        format!("the root group saved its changes {age} ago: see `meta restore --latest`\n")
     });
     if listed.is_empty() {
         return say(&format!("no backups found on the drives\n{changes}"));

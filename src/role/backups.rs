@@ -1,4 +1,4 @@
-//! Scheduled metadata backups, and the saved changes and the move journal beside them (PROTOCOLS 9).
+//! Scheduled metadata backups, saved changes and the move journal (PROTOCOLS 9).
 //!
 //! There is no coordinator. Every node derives the same m+1 enclosures from the root view. Each of
 //! them pulls its own copy through the export calls, onto one of its data drives.

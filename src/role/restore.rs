@@ -30,7 +30,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 pub(crate) struct RestoreArgs {
     #[command(subcommand)]
     pub(crate) step: Option<RestoreStep>,
-    /// Directory of the backup.
+    /// Directory of the backup; optional with --latest.
     #[arg(required_unless_present = "latest")]
     pub(crate) folder: Option<PathBuf>,
     /// Rolls forward to the last saved change: those on the drives, or those that FOLDER holds on
@@ -38,7 +38,7 @@ pub(crate) struct RestoreArgs {
     #[arg(long)]
     pub(crate) latest: bool,
     /// Leaves out the changes saved after this UTC time, such as 2026-01-31T14:05:00Z.
-    #[arg(long, value_name = "TIME", requires = "latest", value_parser = humantime::parse_rfc3339_weak)]
+    #[arg(long, value_name = "TIME", requires = "latest", value_parser = utc_time)]
     pub(crate) until: Option<SystemTime>,
     /// Lets the nodes that have FOLDER load its partitions, instead of restoring them all here.
     #[arg(long, conflicts_with = "latest")]
@@ -55,6 +55,11 @@ pub(crate) struct RestoreArgs {
     /// Prints JSON.
     #[arg(long)]
     pub(crate) json: bool,
+}
+
+fn utc_time(text: &str) -> Result<SystemTime, String> {
+    let hint = |error| format!("{error}: write a time in UTC, such as 2026-01-31T14:05:00Z");
+    humantime::parse_rfc3339_weak(text).map_err(hint)
 }
 
 /// What a restore starts from.
@@ -117,7 +122,7 @@ pub(crate) async fn run(args: &RestoreArgs) -> Result<()> {
     let time = SystemTime::UNIX_EPOCH + Duration::from_millis(saved_ms);
     let contents = match made.partitions {
         0 => format!(
-            "as of {}; its nodes will load the partitions",
+            "with the root state of {}; its nodes will load the partitions",
             humantime::format_rfc3339_seconds(time)
         ),
         partitions => format!("with {} rows in {partitions} partitions", made.rows),
@@ -220,12 +225,21 @@ pub(crate) fn make(
         Saved::Full(folder) => (folder, None),
         Saved::Spread(folder) => (folder, Some(SavedRoot::of_backup(folder)?)),
         Saved::Changes(folder, until_ms) => {
+            if let Some(folder) = folder {
+                let listed = std::fs::read_dir(folder);
+                listed.with_context(|| format!("cannot read {}", folder.display()))?;
+            }
+            let when = if until_ms == u64::MAX {
+                ""
+            } else {
+                " from before --until"
+            };
             let root = backups::newest_changes(cluster, (folder, drives), until_ms)?;
             let folder = folder.unwrap_or(Path::new("the drives"));
             let root = root.with_context(|| {
                 format!(
                     "cannot restore from {}: found no saved changes of the root group of cluster \
-                     {cluster} from that time; use a node on which `enfilade meta list` shows \
+                     {cluster}{when}; use a node on which `enfilade meta list` shows \
                      some, or restore a full backup without --latest",
                     folder.display()
                 )

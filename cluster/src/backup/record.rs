@@ -19,6 +19,7 @@ use super::write::sync;
 use crate::api::MetadataClient as _;
 use crate::api::command::{PartitionCommand, PartitionEnvelope};
 use crate::api::encoding::decode;
+use crate::api::error::MetadataError;
 use crate::client::in_process;
 use crate::env;
 use crate::raft::groups::Group;
@@ -33,6 +34,13 @@ const LOG_FILE_BYTES: u64 = 64 << 20;
 
 /// Ticks alone are saved once there are this many, so that an idle partition costs no sync.
 const IDLE_ENTRIES: u64 = 64;
+
+/// An idle group gets a point this often, so that a restore can tell it from one that has stopped
+/// saving.
+const IDLE_MS: u64 = 30_000;
+
+/// A round fails if the root group does not respond within this time.
+const ROOT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A drive that can hold chains.
 #[derive(Debug, Clone)]
@@ -55,11 +63,18 @@ struct Tail {
     drive: DriveId,
     /// The last point.
     last: Place,
+    /// The time of that point, if this run has written it.
+    saved_ms: Option<u64>,
     /// The index from which the log is unbroken.
     start: u64,
-    /// The index, frames and length of the file to continue. A file is continued only by the run
-    /// that created it, because its end may be torn.
+    /// The index, frames and length of the file to continue.
     file: Option<((u64, Kind), u64, u64)>,
+}
+
+impl Tail {
+    fn is_recent(&self, now_ms: u64) -> bool {
+        (self.saved_ms).is_some_and(|saved_ms| now_ms.abs_diff(saved_ms) < IDLE_MS)
+    }
 }
 
 /// Keeps a chain for each group of a process. One thread may save changes while another saves
@@ -116,7 +131,7 @@ impl Recorder {
                 let path = chain.path(file);
                 let length = tail.map_or(0, |tail| match tail.file {
                     Some((open, _, bytes)) if open == file => bytes,
-                    // It has no point yet, so it may be written again.
+                    // It may be mended and continued.
                     _ if file.1 != Kind::Base
                         && file.0 >= tail.last.index
                         && file != (tail.start, Kind::Start) =>
@@ -141,8 +156,14 @@ impl Recorder {
         let is_held = |id: &PartitionId| self.service.groups().get(*id).is_some();
         let is_served = |tail: &Tail| drives.iter().any(|drive| drive.id == tail.drive);
         (self.tails.lock()).retain(|id, tail| is_held(id) && is_served(tail));
+        let saved_ms = self.service.env().clock.wall_ms();
         let changed = |group: &Arc<Group>| {
-            let saved = self.tails.lock().get(&group.id).map(|tail| tail.last.index);
+            let saved = self
+                .tails
+                .lock()
+                .get(&group.id)
+                .filter(|tail| tail.is_recent(saved_ms))
+                .map(|tail| tail.last.index);
             let is_saved = saved == Some(*group.applied().borrow());
             // A replica that is being replaced has no place, and the others save its group.
             let place = (!is_saved).then(|| group.place().ok().flatten()).flatten();
@@ -150,15 +171,13 @@ impl Recorder {
         };
         let changed = Vec::from_iter(groups.iter().filter_map(changed));
         // Read after the places, so that it knows all that they name.
-        let client = in_process::client(&self.service);
-        let view = env::block_on(client.watch_shared(0, Duration::ZERO));
-        let revision = view.map_err(BackupError::Service)?.revision;
+        let revision = env::block_on(self.revision()).map_err(BackupError::Service)?;
         let (mut failure, mut saved) = (Ok(()), BTreeMap::new());
         for (group, place) in changed {
             let point = Point {
                 place,
                 revision,
-                saved_ms: self.service.env().clock.wall_ms(),
+                saved_ms,
             };
             let mut tail = self.tails.lock().get(&group.id).cloned();
             if let Err(error) = self.save(drives, &group, &point, &mut tail) {
@@ -183,6 +202,18 @@ impl Recorder {
         failure.map(|()| groups.iter().all(is_whole))
     }
 
+    /// The current revision of the root state. The wait ends when the service stops.
+    async fn revision(&self) -> Result<u64, MetadataError> {
+        let client = in_process::client(&self.service);
+        tokio::select! {
+            biased;
+            _ = self.service.pause(ROOT_TIMEOUT) => {
+                Err(MetadataError::Unavailable("the root group does not respond".to_owned()))
+            }
+            view = client.watch_shared(0, Duration::ZERO) => Ok(view?.revision),
+        }
+    }
+
     fn save(
         &self,
         drives: &[ChainDrive],
@@ -201,6 +232,7 @@ impl Recorder {
             None => Tail {
                 drive: choose(&drives, group.id)?,
                 last: Place::default(),
+                saved_ms: None,
                 start: 0,
                 file: None,
             },
@@ -210,12 +242,15 @@ impl Recorder {
         };
         let chain = self.chain(drive, group.id);
         // After a restart, a replica applies its last entries again.
-        if point.place.index <= tail.last.index && !is_new {
+        if point.place.index < tail.last.index {
             return Ok(());
         }
         let base = self.base_of(group.id, tail);
         let is_whole = base.is_some_and(|base| base <= tail.last.index);
-        if is_whole && is_idle(group, tail.last.index, point.place.index) {
+        if is_whole
+            && tail.is_recent(point.saved_ms)
+            && is_idle(group, tail.last.index, point.place.index)
+        {
             return Ok(());
         }
         // Files end soon after a base, so that the earlier ones can be removed.
@@ -253,6 +288,7 @@ impl Recorder {
             Some(Tail {
                 drive: drive.id,
                 last,
+                saved_ms: None,
                 start: start.map_or(0, |(index, _)| *index),
                 file: None,
             })
@@ -331,7 +367,13 @@ fn append(
         return Ok(false);
     };
     let kind = if starts { Kind::Start } else { Kind::Log };
-    let (file, frames, bytes) = tail.file.take().unwrap_or(((next - 1, kind), 0, 0));
+    let (file, frames, bytes) = match tail.file.take() {
+        Some(open) => open,
+        None => {
+            let (frames, bytes) = chain.mend((next - 1, kind))?;
+            ((next - 1, kind), frames, bytes)
+        }
+    };
     let mut writer = match frames {
         0 => make_folder(chain).and_then(|()| Writer::create(&chain.path(file)))?,
         _ => Writer::append(&chain.path(file), frames)?,
@@ -355,6 +397,7 @@ fn append(
     if frames == 0 {
         sync(&chain.folder)?;
     }
+    tail.saved_ms = Some(point.saved_ms);
     (tail.last, tail.file) = (point.place.clone(), Some((file, total, bytes + added)));
     Ok(true)
 }

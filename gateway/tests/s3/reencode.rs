@@ -110,7 +110,7 @@ async fn a_merge_moves_the_blobs_of_its_volumes_and_no_others() {
         });
         std::collections::BTreeSet::from_iter(extents.map(|extent| extent.volume))
     };
-    client.put("data/old", body.clone()).await;
+    client.put("/data/old", body.clone()).await;
     let volumes = volume("old").await;
     for id in &volumes {
         let old = cluster.gateway.view().root().volumes[id].clone();
@@ -136,7 +136,7 @@ async fn a_merge_moves_the_blobs_of_its_volumes_and_no_others() {
             })
             .await;
     }
-    client.put("data/new", body.clone()).await;
+    client.put("/data/new", body.clone()).await;
     let (old, new) = (record(&cluster, "old").await, record(&cluster, "new").await);
     let job = cluster
         .job(JobSpec::Merge {
@@ -147,7 +147,7 @@ async fn a_merge_moves_the_blobs_of_its_volumes_and_no_others() {
     assert!(volume("old").await.is_disjoint(&volumes));
     assert_eq!(record(&cluster, "old").await.stamp, old.stamp);
     assert_eq!(record(&cluster, "new").await, new);
-    assert!(client.get("data/old").await.body == body);
+    assert!(client.get("/data/old").await.body == body);
 }
 
 /// Starts a conversion, and returns when its command number `index` waits at the barrier.

@@ -93,13 +93,13 @@ fn text(recovery: &Recovery) -> String {
         None if !recovery.awaited.is_empty() => {
             let awaited = Vec::from_iter(recovery.awaited.iter().map(u32::to_string)).join(", ");
             format!(
-                "the cluster is recovering: it waits for the saved partitions of enclosures {awaited}\n\
+                "the cluster is recovering: it waits for the partitions of enclosures {awaited}\n\
                  start them, or give one up with `enfilade enclosure out ID`\n"
             )
         }
         None if recovery.loading => {
             "the cluster is recovering: the nodes are loading the partitions\n\
-             if their logs show no progress, some keys have no saved state on any running node: \
+             if their logs show no progress, no running node has saved some of the keys: \
              start the other nodes, or restore an earlier time or a full backup\n"
                 .to_owned()
         }

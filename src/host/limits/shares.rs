@@ -17,7 +17,10 @@ pub(super) const READ_BUDGET_MIN: u64 = 16 << 20;
 const POOL_SHARE: u64 = 64;
 const POOL_MAX: u64 = 128 << 20;
 
-/// The fractions of that memory for a node's caches and repairs, each with its largest default.
+/// The part of that memory which a gateway needs before a node's caches may grow.
+const GATEWAY: u64 = 3 << 30;
+
+/// The fractions of the rest for a node's caches and repairs, each with its largest default.
 const META_CACHE: (u64, u64) = (32, 8 << 30);
 const INDEX_CACHE: (u64, u64) = (64, 4 << 30);
 const LOG_CACHE: (u64, u64) = (512, 128 << 20);
@@ -69,6 +72,7 @@ impl Deployment {
         }
         limits.buffer_pool = (limits.buffer_pool + spare / POOL_SHARE).min(POOL_MAX);
         if !matches!(self, Self::Child) {
+            let spare = spare.saturating_sub(GATEWAY);
             let raised = |base: u64, (share, most): (u64, u64)| (base + spare / share).min(most);
             let raise = |size: &mut usize, by| {
                 *size = usize::try_from(raised(*size as u64, by)).unwrap_or(*size);
@@ -147,8 +151,8 @@ mod tests {
             let (index, repairs) = (node.index_cache.get(), node.repair_memory.get());
             [blocks as u64, log as u64, index, repairs].map(|bytes| bytes >> 20)
         };
-        assert_eq!(caches(Deployment::Alone, 1024), [64, 16, 64, 32]);
-        assert_eq!(caches(Deployment::Alone, 17 << 10), [576, 48, 320, 160]);
+        assert_eq!(caches(Deployment::Alone, 4096), [64, 16, 64, 32]);
+        assert_eq!(caches(Deployment::Alone, 20 << 10), [576, 48, 320, 160]);
         assert_eq!(caches(Deployment::Alone, 1 << 30), [8192, 128, 4096, 256]);
         assert_eq!(caches(Deployment::Child, 17 << 10), [64, 16, 64, 32]);
     }

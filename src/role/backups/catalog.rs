@@ -203,7 +203,7 @@ pub(crate) fn with_restore_steps(
     let changes = changes.map_or_else(String::new, |root| {
         let age = duration(Env::real().clock.wall_ms().saturating_sub(root.saved_ms) / 1000);
         format!(
-            "To lose less, use --latest in place of the folder: the saved changes are {age} old.\n"
+            "To lose less, use --latest in place of the folder: the root group saved {age} ago.\n"
         )
     });
     anyhow!(

@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::Result;
 use enfilade_admin::api::routes::Admin;
 use enfilade_admin::backups::mirror::{Mirror, Source};
-use enfilade_admin::backups::{changes as progress, chosen, metrics};
+use enfilade_admin::backups::{changes as progress, metrics, savers};
 use enfilade_cluster::backup::{self, BasePolicy, ChainDrive, Recorder};
 use enfilade_cluster::server::MetadataService;
 use enfilade_core::api::level::Level;
@@ -83,7 +83,7 @@ impl Workers {
         let records = self.config.interval.0.is_some()
             && Level::new(view.level) >= Level::THIRD
             && !view.is_recovering()
-            && (!self.is_shared || chosen(&view).contains(&self.enclosure()));
+            && (!self.is_shared || savers(&view).contains(&self.enclosure()));
         Ok(records.then_some(view))
     }
 
@@ -182,7 +182,7 @@ impl Workers {
                 && drives.any(|drive| drive.enclosure == *id && drive.state.is_served())
         };
         let first = match self.is_shared {
-            true => chosen(view).first().copied(),
+            true => savers(view).first().copied(),
             false => view.replicas_of(group).iter().copied().find(runs),
         };
         first == Some(self.enclosure())
@@ -238,7 +238,7 @@ fn chain_drive(engine: &Engine) -> Option<ChainDrive> {
         id: engine.id(),
         folder: engine.backup_folder()?,
         log_space: (fill.capacity / 100 * LOG_FILL_PERCENT).saturating_sub(fill.used),
-        base_space: writer::space(fill, backups),
+        base_space: writer::space(fill, 0),
         is_tight: fill.used > fill.capacity / 100 * TIGHT.0 || backups > fill.capacity / TIGHT.1,
     })
 }

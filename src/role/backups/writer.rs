@@ -11,6 +11,7 @@ use enfilade_core::api::MetadataClient;
 use enfilade_core::api::encoding::encode;
 use enfilade_core::api::error::MetadataError;
 use enfilade_core::api::restore::{ExportPart, ExportQuery};
+use enfilade_core::backup::changes;
 use enfilade_core::env::{self, Env};
 use enfilade_host::files;
 use enfilade_placement::choose::FILL_LIMIT_PERCENT;
@@ -34,6 +35,8 @@ pub(super) struct Store {
     /// Keeps `folder` valid.
     pub(super) engine: Arc<Engine>,
     pub(super) folder: PathBuf,
+    /// The size of the saved changes in it, which have an allowance of their own.
+    changes: u64,
 }
 
 impl Store {
@@ -43,7 +46,12 @@ impl Store {
         let folder = engine.backup_folder()?;
         // A failure is reported by the next backup to this drive.
         let _ = catalog::remove(&folder.join(PARTIAL));
-        let store = Self { engine, folder };
+        let changes = catalog::bytes_in(&folder.join(changes::FOLDER));
+        let store = Self {
+            engine,
+            folder,
+            changes,
+        };
         store.measure();
         Some(store)
     }
@@ -61,7 +69,7 @@ impl Store {
 
     /// The bytes that backups could add after `freed` bytes of them were removed.
     pub(super) fn space_without(&self, freed: u64) -> u64 {
-        let backups = self.engine.backup_bytes().saturating_sub(freed);
+        let backups = (self.engine.backup_bytes()).saturating_sub(freed + self.changes);
         self.engine.fill().map_or(0, |fill| {
             let used = fill.used.saturating_sub(freed);
             space(SpaceUsage { used, ..fill }, backups)

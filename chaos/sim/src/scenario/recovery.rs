@@ -93,8 +93,8 @@ impl Scenario {
         self.audit(Host::GATEWAY).await
     }
 
-    /// For every other seed at level 3, waits until all changes are saved, and returns the leader of
-    /// the root group.
+    /// For every other seed at level 3, waits until all changes are saved, and returns the leader
+    /// of the root group.
     async fn save_changes(&self) -> Result<Option<Host>> {
         let saves = !ADMIN.get("status").await?["backups"]["changes_age_seconds"].is_null();
         if !saves || self.plan.seed.is_multiple_of(2) {

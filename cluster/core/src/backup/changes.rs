@@ -197,6 +197,24 @@ impl Chain {
         }
     }
 
+    /// Cuts a log off after its last point, so that it can be continued. Returns the number and the
+    /// length of the frames that remain; none if the file must be created.
+    pub fn mend(&self, file: (u64, Kind)) -> Result<(u64, u64), BackupError> {
+        let (path, mut valid, mut count) = (self.path(file), (0, 0), 0);
+        let Ok(mut reader) = Reader::open(&path) else {
+            return Ok(valid);
+        };
+        while let Ok(Some(frame)) = reader.next() {
+            count += 1;
+            if matches!(frame, Frame::Point(_)) {
+                valid = (count, reader.bytes());
+            }
+        }
+        let file = fs::OpenOptions::new().write(true).open(&path);
+        let cut = file.and_then(|file| file.set_len(valid.1));
+        cut.map(|()| valid).map_err(BackupError::io(&path))
+    }
+
     /// Passes on the unbroken sequence of commands and points that follows the entry `after`, until
     /// `take` returns false. Commands come before their point is known to exist, so the caller must
     /// stop at an index that an earlier pass has seen a point for.
@@ -207,7 +225,8 @@ impl Chain {
     ) -> Result<(), BackupError> {
         let mut logs = self.files();
         logs.retain(|(_, kind)| *kind != Kind::Base);
-        let first = logs.partition_point(|(index, _)| *index <= after);
+        // The point at `after` itself may end the file before.
+        let first = logs.partition_point(|(index, _)| *index < after);
         let first = logs[..first].last().map_or(0, |(index, _)| *index);
         // The torn end of one file is repeated by the next, with the same commands.
         let mut passed = after;

@@ -238,6 +238,11 @@ impl Reader {
         Ok(Some(value))
     }
 
+    /// The bytes that were read.
+    pub(super) const fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
     /// Bytes that were read, and their digest.
     pub(super) fn summary(self) -> (u64, u64) {
         (self.bytes, self.digest.finalize())

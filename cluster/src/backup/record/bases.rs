@@ -108,7 +108,7 @@ impl Recorder {
         let (chain, size) = (self.chain(drive, group.id), |path| {
             fs::metadata(path).map_or(0, |one| one.len())
         });
-        let files = chain.files();
+        let (files, mut space) = (chain.files(), drive.base_space);
         let newest = files
             .iter()
             .rfind(|(index, kind)| *kind == Kind::Base && *index >= tail.start);
@@ -121,8 +121,10 @@ impl Recorder {
             if age < BASE_AGE_MAX && !(has_grown && (age >= policy.interval || drive.is_tight)) {
                 return Ok(());
             }
+            // On a full drive too: only a new base lets the log be removed.
+            space = space.max(drive.log_space).max(log);
         }
-        let written = self.write_base(&chain, group, drive.base_space, goes_on);
+        let written = self.write_base(&chain, group, space, goes_on);
         let _ = fs::remove_file(chain.folder.join(PARTIAL));
         if let Some(index) = written? {
             self.bases.lock().insert(group.id, (drive.id, index));
@@ -237,7 +239,7 @@ impl Recorder {
         let Some((base, _)) = base else { return };
         let log = files
             .iter()
-            .rfind(|(index, kind)| *kind != Kind::Base && index <= base);
+            .rfind(|(index, kind)| *kind != Kind::Base && index < base);
         let first = log.map_or(0, |(index, _)| *index);
         for (index, kind) in &files {
             if *index < if *kind == Kind::Base { *base } else { first } {

@@ -1,5 +1,4 @@
-//! Restores from saved changes, in which the nodes load the partitions (PROTOCOLS 9). They run in
-//! real time, because a recorder waits for the root group on a blocking thread.
+//! Restores from saved changes, in which the nodes load the partitions (PROTOCOLS 9).
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -100,7 +99,10 @@ impl Drives {
             })
             .await;
         });
-        futures::future::join_all(loads).await;
+        let loads = futures::future::join_all(loads);
+        tokio::time::timeout(Duration::from_secs(120), loads)
+            .await
+            .unwrap();
     }
 }
 
@@ -126,7 +128,7 @@ async fn has_first(cluster: &Cluster, bucket: BucketId, count: u32) {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn every_saved_write_is_restored_also_in_the_children_of_splits_without_a_base() {
     let (mut cluster, bucket) = start(3).await;
     let (mut drives, client) = (Drives::of(&cluster), cluster.client());
@@ -152,7 +154,7 @@ async fn every_saved_write_is_restored_also_in_the_children_of_splits_without_a_
     cluster.stop().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_restore_stops_at_the_given_time_and_at_a_torn_end() {
     for tears in [false, true] {
         let (mut cluster, bucket) = start(1).await;
@@ -183,11 +185,13 @@ async fn a_restore_stops_at_the_given_time_and_at_a_torn_end() {
         let root = drives.newest(&cluster, if tears { u64::MAX } else { time });
         drives.restore(&mut cluster, root).await;
         has_first(&cluster, bucket, 10).await;
+        let recovery = view(&cluster.client()).await.recovery.unwrap();
+        assert!(recovery.backup_ms <= time, "the loss is not reported");
         cluster.stop().await;
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_partitions_of_a_full_backup_are_spread_over_the_nodes() {
     let (mut cluster, bucket) = start(3).await;
     let (mut drives, client) = (Drives::of(&cluster), cluster.client());

@@ -98,8 +98,8 @@ fn is_sparse(view: &RootView, volume: &Volume) -> bool {
 struct SparseVolumes(BTreeMap<VolumeId, (u64, u32)>);
 
 impl SparseVolumes {
-    /// Chooses among the volumes that have not shrunk much since the last look. The others are being
-    /// deleted, and may become empty without a copy.
+    /// Chooses among the volumes that have not shrunk much since the last look. The others are
+    /// being deleted, and may become empty without a copy.
     fn choose(&mut self, mut found: Vec<(u64, VolumeId)>, sealed: u64) -> BTreeSet<VolumeId> {
         let is_due = found.len() as u64 >= SPARSE_MIN.max(sealed / TABLE_DIVISOR);
         found.sort_unstable();

@@ -66,7 +66,7 @@ pub(super) fn apply(
         state.unset(key)?;
     }
     state.set_recovery(Some(Recovery {
-        backup_ms,
+        backup_ms: backup_ms.min(recovery.backup_ms),
         ..recovery
     }));
     Ok(RootReply::Done)
@@ -87,7 +87,7 @@ fn choose(all: &[(EnclosureId, Offer)]) -> Option<(Vec<&(EnclosureId, Offer)>, u
         usable.extend((!offers.is_empty()).then_some((*start, offers)));
     }
     let (mut chosen, mut loads) = (Vec::new(), BTreeMap::<EnclosureId, u64>::new());
-    let (mut newest, mut outdated) = (0, u64::MAX);
+    let mut oldest = u64::MAX;
     let first = RowPrefix::default();
     let mut next = Some(&first);
     while let Some(start) = next {
@@ -97,18 +97,14 @@ fn choose(all: &[(EnclosureId, Offer)]) -> Option<(Vec<&(EnclosureId, Offer)>, u
         let (host, offer) = best;
         let load = loads.entry(*host).or_default();
         *load = load.saturating_add(offer.bytes);
-        newest = offer.saved_ms.max(newest);
-        // A part that was split off is missing, so the state from before the split must serve.
-        if by_start[start]
+        let equal = usable[start]
             .iter()
-            .any(|(_, other)| other.index > offer.index)
-        {
-            outdated = offer.saved_ms.min(outdated);
-        }
+            .filter(|(_, other)| other.index == offer.index);
+        oldest = equal.map(|(_, other)| other.saved_ms).max()?.min(oldest);
         next = offer.range.end.as_ref();
         chosen.push(best);
     }
-    Some((chosen, newest.min(outdated)))
+    Some((chosen, oldest))
 }
 
 #[cfg(test)]
@@ -150,7 +146,7 @@ mod tests {
             (2, 5, 0, 4),
             (3, 0, 0, 7),
         ];
-        assert_eq!(chosen(&newest), Some((vec![(1, 0), (2, 5)], 9)));
+        assert_eq!(chosen(&newest), Some((vec![(1, 0), (2, 5)], 4)));
         let equal = [1, 2].map(|host| [(host, 0, 1, 0), (host, 1, 2, 0), (host, 2, 0, 0)]);
         let spread = vec![(1, 0), (2, 1), (1, 2)];
         assert_eq!(chosen(equal.as_flattened()), Some((spread, 0)));
