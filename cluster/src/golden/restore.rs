@@ -1,4 +1,4 @@
-//! What level 3 added to backups and restores.
+//! The formats that level 3 added to backups and restores.
 
 use enfilade_core::api::loading::{Loading, Offer};
 use enfilade_core::backup::changes::{Frame, Place, Point, Range};

@@ -163,7 +163,7 @@ async fn a_restore_stops_at_the_given_time_and_at_a_torn_end() {
         write_all(&client, bucket, 0..10).await;
         drives.save(&cluster, false).await;
         drives.save(&cluster, false).await;
-        let clock = Env::real().clock;
+        let clock = Arc::clone(&cluster.service(1).env().clock);
         let time = clock.wall_ms();
         until("the clock has moved", async || {
             check(clock.wall_ms(), |now| *now > time)

@@ -9,7 +9,7 @@ use super::ward::Ward;
 use super::*;
 use crate::api::append::{AppendAck, AppendRequest};
 use crate::api::error::ShardError;
-use crate::api::read::{FragmentRead, InventoryPage, InventoryRequest, ReadRequest};
+use crate::api::read::{FragmentFault, FragmentRead, InventoryPage, InventoryRequest, ReadRequest};
 use crate::api::{Nodes, ShardClient};
 use crate::client::in_process::LocalNodes;
 
@@ -29,7 +29,8 @@ impl ShardClient for Dropping<Arc<dyn ShardClient>> {
     }
 
     async fn read(&self, request: ReadRequest) -> Result<Vec<FragmentRead>, ShardError> {
-        self.0.read(request).await
+        let fragments = self.0.read(request).await?;
+        Ok(vec![Err(FragmentFault::Missing); fragments.len()])
     }
 
     async fn inventory(&self, request: InventoryRequest) -> Result<InventoryPage, ShardError> {

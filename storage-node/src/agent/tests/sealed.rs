@@ -57,7 +57,8 @@ async fn what_is_asked_of_an_open_volume_fences_nothing() {
     rig.append(0, 1).await.unwrap();
     assert_eq!(rig.told(0, 1).await.blobs.len(), 1);
     assert_eq!(rig.fence_of(0), Some(Epoch::default()));
-    assert_eq!(rig.told(1, 1).await.knows, Completeness::All);
+    // The volume is older than the node, so a member without a log may have lost it.
+    assert_eq!(rig.told(1, 1).await.knows, Completeness::InDoubt);
     assert_eq!(rig.fence_of(1), None);
     rig.append(0, 2).await.unwrap();
 }
