@@ -15,6 +15,10 @@ use crate::settings::Settings;
 /// How long to skip a shard after its compaction fails or frees nothing.
 const LEAVE: Duration = Duration::from_secs(600);
 
+/// A log is idle once this many looks have found it unchanged: a minute by default. A shorter pause
+/// is common between bursts of writes or deletes, and must not cost a copy of the log each time.
+const IDLE_LOOKS: u32 = 6;
+
 /// How often a drive checks for shards that are due for scrub.
 const SCRUB_PAUSE: Duration = Duration::from_secs(10);
 /// A shard is due after half the scrub period. The rate is set to cover all shards in a quarter of
@@ -22,10 +26,30 @@ const SCRUB_PAUSE: Duration = Duration::from_secs(10);
 const DUE: u32 = 2;
 const WITHIN: u32 = 4;
 
+/// A drive's logs at the last look, and the number of looks in a row that found each so.
+#[derive(Default)]
+struct Activity(BTreeMap<ShardKey, (ShardStats, u32)>);
+
+impl Activity {
+    fn looks(&self, shard: &ShardStats) -> u32 {
+        let same = self.0.get(&shard.key).filter(|(then, _)| then == shard);
+        same.map_or(0, |(_, looks)| *looks)
+    }
+
+    fn is_idle(&self, shard: &ShardStats) -> bool {
+        self.looks(shard) >= IDLE_LOOKS
+    }
+
+    fn look(&mut self, shards: Vec<ShardStats>) {
+        let seen = |shard: ShardStats| (shard.key, (shard, self.looks(&shard).saturating_add(1)));
+        self.0 = shards.into_iter().map(seen).collect();
+    }
+}
+
 /// Compacts a drive's logs where worthwhile, until it leaves service.
 pub(super) async fn compact(context: Arc<Context>, engine: Weak<Engine>) {
     let mut leave: BTreeMap<ShardKey, Duration> = BTreeMap::new();
-    let mut previous: BTreeMap<ShardKey, ShardStats> = BTreeMap::new();
+    let mut activity = Activity::default();
     let settings = Arc::clone(&context.node.host().settings);
     let throttle = Throttle {
         busy: Some(settings.compact_rate_busy.get()),
@@ -52,10 +76,9 @@ pub(super) async fn compact(context: Arc<Context>, engine: Weak<Engine>) {
             }
             // Moves that find no target may be waiting for this space.
             let is_needed = context.view().moves.plan.unplaced > 0;
-            let is_idle = |shard: &ShardStats| is_needed || previous.get(&shard.key) == Some(shard);
+            let is_idle = |shard: &ShardStats| is_needed || activity.is_idle(shard);
             compact_what_pays(&context, &engine, &mut leave, is_idle, &throttle).await;
-            let shards = engine.shards().into_iter();
-            previous = shards.map(|shard| (shard.key, shard)).collect();
+            activity.look(engine.shards());
         };
         context
             .unless_stopped(async {
@@ -185,6 +208,41 @@ async fn scrub_due(engine: &Arc<Engine>, settings: &Settings) {
                 tracing::warn!(%drive, ?key, %error, "failed to scrub shard; retrying");
                 return;
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use enfilade_placement::{Epoch, VolumeId};
+
+    use super::*;
+
+    #[test]
+    fn a_pause_between_bursts_does_not_make_a_log_idle() {
+        let mut shard = ShardStats {
+            key: ShardKey {
+                volume: VolumeId::new(1),
+                member: 0,
+            },
+            epoch: Epoch::FIRST,
+            fence: Epoch::FIRST,
+            log_bytes: 1 << 30,
+            live: 1 << 30,
+            dead: 0,
+            punched: 0,
+            waste: 0,
+            damaged: 0,
+            doubtful: false,
+        };
+        let mut activity = Activity::default();
+        for _burst in 0..3 {
+            shard.waste += 1 << 20;
+            for _ in 0..IDLE_LOOKS {
+                assert!(!activity.is_idle(&shard));
+                activity.look(vec![shard]);
+            }
+            assert!(activity.is_idle(&shard));
         }
     }
 }
