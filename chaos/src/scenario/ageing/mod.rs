@@ -194,7 +194,9 @@ impl Run {
             );
             if half == turnover {
                 let command = ["bucket", "set", "chaos", "--class", "WIDE", "--json"];
-                let settings: Value = self.ask.json(&command).await?;
+                // Like a write, it is refused while the cluster is full.
+                let settings: Value =
+                    until(SETTLING, async || self.ask.json(&command).await).await?;
                 let id = settings["conversion"].as_str().context("no conversion")?;
                 id.clone_into(&mut conversion);
             }
