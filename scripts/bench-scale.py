@@ -5,6 +5,7 @@
     bench-scale.py ENFILADE rebuild         a lost drive, with 6 and 24 drives in an enclosure
     bench-scale.py ENFILADE restore         metadata that exceeds each node's capacity, under load
     bench-scale.py ENFILADE merge           sparse volumes, and a backup from before their merge
+    bench-scale.py ENFILADE extract         small images per CPU second
 
 Each starts temporary clusters on loopback, prints its figures, and fails if one is out of bounds.
 N is 200,000 objects by default, with a partition for 10,000 and a volume for 200 of them.
@@ -18,10 +19,12 @@ import re
 import shutil
 import signal
 import statistics
+import struct
 import subprocess
 import sys
 import tempfile
 import time
+import zlib
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -31,6 +34,7 @@ import boto3
 
 ROOT, SECRET, BUCKET = "benchroot", "benchpassword", "bench"
 MIB, CONNECTIONS = 1 << 20, 64
+MANY_VOLUMES = "--enclosures 3 --profile 2+1 --limit new_volumes_a_minute=65536"
 
 
 def key(number: int) -> str:
@@ -40,6 +44,17 @@ def key(number: int) -> str:
 def body(number: int, size: int) -> bytes:
     """Content that the metadata store cannot compress."""
     return random.Random(number).randbytes(size)
+
+
+def image(number: int, size: int) -> bytes:
+    """A grey PNG image of about this size."""
+
+    def chunk(content: bytes) -> bytes:
+        return struct.pack(f">I{len(content)}sI", len(content) - 4, content, zlib.crc32(content))
+
+    head = chunk(b"IHDR" + struct.pack(">IIB4x", size, 1, 8))
+    pixels = chunk(b"IDAT" + zlib.compress(b"\0" + body(number, size)))
+    return b"\x89PNG\r\n\x1a\n" + head + pixels + chunk(b"IEND")
 
 
 def until(test: Callable[[], object], seconds: float = 900) -> float:
@@ -70,12 +85,25 @@ class Cluster:
         )
         s3.create_bucket(Bucket=BUCKET)
         resource = f"arn:aws:s3:::{BUCKET}/*"
-        allow = {"Effect": "Allow", "Principal": "*", "Action": "s3:*", "Resource": resource}
+        allow = {
+            "Effect": "Allow",
+            "Principal": "*",
+            "Action": "s3:*",
+            "Resource": resource,
+        }
         policy = {"Version": "2012-10-17", "Statement": [allow]}
         s3.put_bucket_policy(Bucket=BUCKET, Policy=json.dumps(policy))
 
     def start(self) -> None:
-        up = [self.program, "up", "--s3", "127.0.0.1:0", "--admin", "127.0.0.1:0", *self.flags]
+        up = [
+            self.program,
+            "up",
+            "--s3",
+            "127.0.0.1:0",
+            "--admin",
+            "127.0.0.1:0",
+            *self.flags,
+        ]
         log = self.folder / "log"
         with log.open("w") as out:
             self.server = subprocess.Popen(
@@ -95,11 +123,23 @@ class Cluster:
 
     def admin(self, *words: str) -> Any:
         """The command's JSON; None if it fails."""
-        command = [self.program, *words, "--json", "--admin", f"http://{self.run['admin']}"]
+        command = [
+            self.program,
+            *words,
+            "--json",
+            "--admin",
+            f"http://{self.run['admin']}",
+        ]
         done = subprocess.run(command, capture_output=True, check=False)
         return json.loads(done.stdout) if done.returncode == 0 else None
 
-    def send(self, method: str, numbers: Iterable[int], size: Callable[[int], int]) -> None:
+    def send(
+        self,
+        method: str,
+        numbers: Iterable[int],
+        size: int,
+        make: Callable[[int, int], bytes] = body,
+    ) -> None:
         """Writes, deletes or verifies objects, with anonymous requests."""
         address, queue = self.run["s3"], iter(numbers)
 
@@ -107,7 +147,7 @@ class Cluster:
             host, port = address.rsplit(":", 1)
             reader, writer = await asyncio.open_connection(host, int(port))
             for number in queue:
-                content = body(number, size(number))
+                content = make(number, size)
                 sent = content if method == "PUT" else b""
                 head = f"{method} /{BUCKET}/{key(number)} HTTP/1.1\r\nHost: {address}\r\n"
                 for _ in range(60):
@@ -143,9 +183,19 @@ class Cluster:
 
             until(is_split)
 
+    def fill_volumes(self, count: int, first: int, size: int, each_second: int) -> None:
+        """Writes slowly, so that volumes are sealed near their target, until there are `count`."""
+        while (missing := count - self.sealed()) > 0:
+            for _ in range(min(20, 1 + missing // each_second)):
+                start = time.monotonic()
+                self.send("PUT", range(first, first + each_second), size)
+                first += each_second
+                time.sleep(max(0, start + 1 - time.monotonic()))
+
     def cpu(self) -> float:
+        """The CPU seconds of the server and of its finished children."""
         fields = Path(f"/proc/{self.server.pid}/stat").read_text().rsplit(")", 1)[1].split()
-        return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
+        return sum(map(int, fields[11:15])) / os.sysconf("SC_CLK_TCK")
 
     def saved_bytes(self, kinds: str) -> int:
         pattern = f"enclosures/1/**/meta-backups/changes/*/*/{kinds}"
@@ -177,20 +227,17 @@ def cluster(program: str, flags: str) -> Iterator[Cluster]:
 
 
 def idle_figures(program: str, objects: int) -> list[float]:
-    def size(number: int) -> int:
-        return 270_000 if number % 50 == 0 else 16
-
-    flags = "--enclosures 3 --drives 1 --profile 2+1 --volume-target 1MiB"
-    with cluster(program, flags) as one:
+    with cluster(program, f"{MANY_VOLUMES} --drives 24 --volume-target 16KiB") as one:
         one.split(range(10_000, objects, 10_000))
-        one.send("PUT", (number * 7919 % objects for number in range(objects)), size)
+        one.send("PUT", (number * 7919 % objects for number in range(objects)), 16)
+        one.fill_volumes(objects // 200, objects, 40_000, 72)
         time.sleep(90)
         before = one.cpu()
         time.sleep(60)
         idle = (one.cpu() - before) / 60
         status = statistics.median(until(lambda: one.admin("status")) for _ in range(9))
         saved = one.saved_bytes("[ls]*")
-        one.send("PUT", range(1, objects, objects // 2000), lambda _: 16)
+        one.send("PUT", range(1, objects, objects // 2000), 16)
         time.sleep(12)
         saved = one.saved_bytes("[ls]*") - saved
         process = Path(f"/proc/{one.server.pid}/status").read_text()
@@ -206,16 +253,17 @@ def idle_figures(program: str, objects: int) -> list[float]:
 
 def idle(program: str, objects: str = "200000") -> None:
     small, large = (idle_figures(program, int(objects) * factor) for factor in (1, 10))
-    subprocess.check_call([program, "memory", "--drives", "3", "--clients", str(CONNECTIONS)])
+    subprocess.check_call([program, "memory", "--drives", "72", "--clients", str(CONNECTIONS)])
     ratios = [after / before for before, after in zip(small, large, strict=True)]
     print("ratios of idle CPU, status and saved bytes:", *(f"{one:.2f}" for one in ratios))
     require(max(ratios) <= 2, "a cost has more than doubled")
 
 
 def rebuild_seconds(program: str, drives: int) -> float:
-    flags = f"--enclosures 3 --drives {drives} --profile 2+1 --drive-capacity 1GiB"
+    flags = f"{MANY_VOLUMES} --drives {drives} --drive-capacity 1GiB"
     with cluster(program, f"{flags} --volume-target 1MiB --limit rebuild_rate=256KiB/s") as one:
-        one.send("PUT", range(96 * drives * 2), lambda _: MIB // 2)
+        # One drive rebuilds a whole shard, so all can share only if there are more shards.
+        one.fill_volumes(48 * drives, 0, MIB // 2, drives)
         one.admin("settings", "set", "--pace-floor", "256KiB", "--pace-ceiling", "256KiB")
         listed = sorted(one.admin("drive", "list"), key=lambda drive: drive["shards"])
         lost = listed[len(listed) // 2]["id"]
@@ -244,17 +292,17 @@ def restore(program: str) -> None:
     with cluster(program, flags) as one:
         one.split(range(objects // 18, objects - 18, objects // 18))
         time.sleep(60)
-        one.send("PUT", (number * 7919 % objects for number in range(objects)), lambda _: size)
+        one.send("PUT", (number * 7919 % objects for number in range(objects)), size)
         acknowledged: list[tuple[int, float]] = []
         start = time.monotonic()
         while time.monotonic() < start + 70:
             number = objects + len(acknowledged)
-            one.send("PUT", [number], lambda _: size)
+            one.send("PUT", [number], size)
             acknowledged.append((number, time.monotonic()))
         end = time.monotonic()
         took = one.restore("--latest")
         older = [number for number, at in acknowledged if at < end - 60]
-        one.send("GET", [*range(objects), *older], lambda _: size)
+        one.send("GET", [*range(objects), *older], size)
         print(
             f"restored {objects * size // MIB} MiB onto {capacity // MIB} MiB nodes in {took:.0f} s"
         )
@@ -264,25 +312,50 @@ def merge(program: str) -> None:
     flags = "--enclosures 3 --drives 1 --profile 2+1 --volume-target 4MiB --limit garbage_grace=90s"
     with cluster(program, flags) as one:
         kept = range(0, 2000, 10)
-        one.send("PUT", range(2000), lambda _: 200_000)
+        one.send("PUT", range(2000), 200_000)
         backup, before = str(one.folder / "backup"), one.sealed()
         require(one.admin("meta", "backup", backup), "the backup")
-        one.send("DELETE", (number for number in range(2000) if number not in kept), lambda _: 0)
+        one.send("DELETE", (number for number in range(2000) if number not in kept), 0)
         took = until(lambda: one.sealed() <= before / 4)
         print(f"{before} volumes became {one.sealed()} in {took:.0f} s")
         one.restore(backup)
-        one.send("GET", kept, lambda _: 200_000)
+        one.send("GET", kept, 200_000)
         print(f"the earlier backup restored all {len(kept)} remaining objects")
+
+
+def extract(program: str) -> None:
+    with cluster(program, "--enclosures 6") as one:
+        count = 3000
+        one.send("PUT", range(count), 50_000, image)
+        before, start = one.cpu(), time.monotonic()
+        require(
+            one.admin("bucket", "set", BUCKET, "--extract", "on", "--wait"),
+            "the extraction",
+        )
+        cpu, took = one.cpu() - before, time.monotonic() - start
+        search = [
+            program,
+            "search",
+            BUCKET,
+            "image.width = 50000",
+            "--admin",
+            one.run["admin"],
+        ]
+        found = subprocess.check_output(search, text=True)
+        require(all(key(number) in found for number in range(count)), "the extracted fields")
+        print(f"{count / cpu:.0f} images per CPU second, {count / took:.0f} per second")
 
 
 def main() -> None:
     runs: dict[str, Callable[..., None]] = {
-        run.__name__: run for run in (idle, rebuild, restore, merge)
+        run.__name__: run for run in (idle, rebuild, restore, merge, extract)
     }
     if len(sys.argv) < 3 or sys.argv[2] not in runs:
         sys.exit(__doc__)
     os.environ.update(
-        ENFILADE_ROOT_USER=ROOT, ENFILADE_ROOT_PASSWORD=SECRET, AWS_EC2_METADATA_DISABLED="true"
+        ENFILADE_ROOT_USER=ROOT,
+        ENFILADE_ROOT_PASSWORD=SECRET,
+        AWS_EC2_METADATA_DISABLED="true",
     )
     runs[sys.argv[2]](os.path.abspath(sys.argv[1]), *sys.argv[3:])
 

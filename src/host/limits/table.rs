@@ -199,6 +199,13 @@ pub(super) const SETTINGS: &[Setting] = &[
         field: |limits| &mut limits.node.compact_drives,
     },
     Setting {
+        name: "new_volumes_a_minute",
+        unit: Unit::Count,
+        bounds: (60, 65536),
+        note: "volumes opened per minute and profile, beyond the number kept open",
+        field: |limits| &mut limits.meta.keeper.new_volumes_a_minute,
+    },
+    Setting {
         name: "garbage_grace",
         unit: Unit::Time,
         bounds: (90, DAY),
