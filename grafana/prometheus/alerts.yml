@@ -594,6 +594,17 @@ groups:
             Scheduled backups are failing or not running. The node logs give the cause.
           runbook_url: docs/operations/alerts.md#enfilademetadatabackupold
 
+      - alert: EnfiladeMetadataBackupFailing
+        expr: increase(enfilade_cluster_backup_failures_total[5m]) > 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "metadata backups or saved changes of enclosure {{ $labels.enclosure }} keep failing"
+          description: >-
+            A restore would lose recent writes. The node's log gives the cause.
+          runbook_url: docs/operations/alerts.md#enfilademetadatabackupfailing
+
       - alert: EnfiladeKeyMissing
         expr: enfilade_keyring_missing_keys > 0
         for: 2m

@@ -397,6 +397,27 @@ tests:
         alertname: EnfiladeMetadataBackupOld
         exp_alerts: []
 
+  - name: EnfiladeMetadataBackupFailing fires for repeated failures, but not for one
+    interval: 1m
+    input_series:
+      - series: 'enfilade_cluster_backup_failures_total{enclosure="1"}'
+        values: "0+12x20 240x20"
+      - series: 'enfilade_cluster_backup_failures_total{enclosure="2"}'
+        values: "0x10 1x30"
+    alert_rule_test:
+      - eval_time: 14m
+        alertname: EnfiladeMetadataBackupFailing
+        exp_alerts:
+          - exp_labels: {severity: warning, enclosure: "1"}
+            exp_annotations:
+              summary: "metadata backups or saved changes of enclosure 1 keep failing"
+              description: >-
+                A restore would lose recent writes. The node's log gives the cause.
+              runbook_url: docs/operations/alerts.md#enfilademetadatabackupfailing
+      - eval_time: 30m
+        alertname: EnfiladeMetadataBackupFailing
+        exp_alerts: []
+
   - name: EnfiladeJobFailing fires for repeated retries, but not for one
     interval: 1m
     input_series:

@@ -8,6 +8,8 @@ use anyhow::{Context as _, Result, bail, ensure};
 use enfilade_cli::commands::say;
 use enfilade_cli::metadata::recovery::RestoreStep;
 use enfilade_cluster::backup::{self, Restored, SavedRoot, Target};
+use enfilade_core::backup::MANIFEST;
+use enfilade_core::backup::changes::Chain;
 use enfilade_core::client::remote;
 use enfilade_core::env::Env;
 use enfilade_host::files;
@@ -209,6 +211,13 @@ pub(crate) fn check_replace(
     Ok(())
 }
 
+/// The folder that `--latest` takes for the chains in `folder`, if it has any.
+fn folder_of_changes(folder: &Path) -> Option<&Path> {
+    let is_within = |chain: &Chain| chain.folder.starts_with(folder);
+    let mut above = folder.ancestors().take(4);
+    above.find(|above| Chain::find(above, 0).iter().any(is_within))
+}
+
 /// Builds the metadata of a new incarnation, with a single replica, in its staging folder. The
 /// incarnation is the Unix time in seconds, so that separate restores do not collide, and exceeds
 /// every known one. Also returns the Unix time of the restored state, in milliseconds.
@@ -221,6 +230,17 @@ pub(crate) fn make(
     known: Incarnation,
     (meta, enclosure, address): (&Path, EnclosureId, String),
 ) -> Result<(Restored, u64)> {
+    if let Saved::Full(folder) | Saved::Spread(folder) = from
+        && !folder.join(MANIFEST).exists()
+        && let Some(above) = folder_of_changes(folder)
+    {
+        bail!(
+            "cannot restore from {}: it holds saved changes, not a full backup; restore them with \
+             --latest {}",
+            folder.display(),
+            above.display()
+        );
+    }
     let (folder, root) = match from {
         Saved::Full(folder) => (folder, None),
         Saved::Spread(folder) => (folder, Some(SavedRoot::of_backup(folder)?)),
@@ -302,16 +322,19 @@ mod tests {
     fn a_folder_without_a_backup_leaves_nothing_behind() {
         let folder = tempfile::tempdir().unwrap();
         let meta = folder.path().join("meta");
-        let place = (meta.as_path(), EnclosureId::new(1), String::new());
-        let known = Incarnation::new(1);
-        let error = make(
-            (Saved::Full(folder.path()), &[]),
-            ClusterId::new(1),
-            known,
-            place,
-        )
-        .unwrap_err();
-        assert!(error.to_string().contains("holds no backup"), "{error}");
+        let chain = folder.path().join("changes/1/0");
+        let error = |from| {
+            let place = (meta.as_path(), EnclosureId::new(1), String::new());
+            let made = make((from, &[]), ClusterId::new(1), Incarnation::new(1), place);
+            made.unwrap_err().to_string()
+        };
+        assert!(error(Saved::Full(folder.path())).contains("holds no backup"));
+        std::fs::create_dir_all(&chain).unwrap();
+        for path in chain.ancestors().take(4) {
+            for from in [Saved::Full(path), Saved::Spread(path)] {
+                assert!(error(from).ends_with(&format!("--latest {}", folder.path().display())));
+            }
+        }
         assert!(!meta.exists());
     }
 }

@@ -86,6 +86,28 @@ async fn a_cluster_that_loses_all_replicas_under_load_is_restored_with_its_saved
     cluster.stop().await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_full_cluster_saves_its_changes_also_after_a_restore() {
+    let mut cluster = Cluster::start(&[&SMALL[..], &["--drive-capacity", "64MiB"]].concat()).await;
+    let (client, large) = (cluster.client(), bytes(1, 256 << 10));
+    client.create_bucket().bucket(BUCKET).send().await.unwrap();
+    for number in 0.. {
+        let write = client.put_object().bucket(BUCKET).key(number.to_string());
+        if let Err(error) = write.body(large.clone().into()).send().await {
+            assert_eq!(error.raw_response().unwrap().status().as_u16(), 507);
+            break;
+        }
+    }
+    for key in ["first", "second"] {
+        put(&cluster.client(), BUCKET, key, &body(0)).await;
+        until_saved(&cluster).await;
+        cluster.kill_all().await;
+        restore(&mut cluster, &["--latest"]).await;
+        assert!(get(&cluster.client(), BUCKET, key).await == body(0));
+    }
+    cluster.stop().await;
+}
+
 /// Whether the changes below a folder hold some text.
 fn holds(folder: &Path, text: &[u8]) -> bool {
     let mut paths = std::fs::read_dir(folder).into_iter().flatten().flatten();

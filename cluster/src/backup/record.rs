@@ -49,10 +49,8 @@ pub struct ChainDrive {
     pub id: DriveId,
     /// Its folder of backups.
     pub folder: PathBuf,
-    /// The bytes that logs may add.
-    pub log_space: u64,
-    /// The bytes that a base may add.
-    pub base_space: u64,
+    /// The bytes that chains may add.
+    pub space: u64,
     /// Whether history must give way to objects.
     pub is_tight: bool,
 }
@@ -221,7 +219,7 @@ impl Recorder {
         point: &Point,
         tail: &mut Option<Tail>,
     ) -> Result<(), BackupError> {
-        let usable = |drive: &&ChainDrive| drive.log_space > 0;
+        let usable = |drive: &&ChainDrive| drive.space > 0;
         let drives = Vec::from_iter(drives.iter().filter(usable));
         let is_usable = |tail: &Tail| drives.iter().any(|drive| drive.id == tail.drive);
         let known = tail.take().filter(is_usable);
@@ -300,9 +298,9 @@ impl Recorder {
 
 /// Spreads the chains over the drives that have at least half as much space as the emptiest.
 fn choose(drives: &[&ChainDrive], group: PartitionId) -> Result<DriveId, BackupError> {
-    let most = drives.iter().map(|drive| drive.base_space).max();
+    let most = drives.iter().map(|drive| drive.space).max();
     let most = most.ok_or_else(|| no_space(Path::new("the drives")))?;
-    let roomy = Vec::from_iter(drives.iter().filter(|one| one.base_space >= most / 2));
+    let roomy = Vec::from_iter(drives.iter().filter(|one| one.space >= most / 2));
     Ok(roomy[group.get() as usize % roomy.len()].id)
 }
 

@@ -13,8 +13,9 @@ use serde::{Deserialize, Serialize};
 
 use super::report_of;
 
-/// `status` warns about a replica that has not saved or uploaded its changes for this long.
-const OVERDUE: Duration = Duration::from_secs(600);
+/// `status` warns about a replica that has not saved, or uploaded, its changes for this long.
+const OVERDUE: Duration = Duration::from_secs(120);
+const TIER_OVERDUE: Duration = Duration::from_secs(600);
 
 /// Full backups are taken every interval up to this size, and proportionally less often beyond it.
 const FULL_BYTES: u64 = 1 << 30;
@@ -60,11 +61,11 @@ pub(super) fn withdraw(replica: EnclosureId) {
 
 pub(super) fn local(replica: EnclosureId) -> Option<Changes> {
     let (found, now_ms) = (*PROGRESS.lock().get(&replica)?, Env::real().clock.wall_ms());
-    let is_overdue = |ms: u64| Duration::from_millis(now_ms.saturating_sub(ms)) > OVERDUE;
+    let age = |ms: u64| Duration::from_millis(now_ms.saturating_sub(ms));
     Some(Changes {
         age_ms: found.saved_ms.and_then(|ms| now_ms.checked_sub(ms)),
-        overdue: is_overdue(found.saved_ms.unwrap_or(found.started_ms)),
-        tier_overdue: is_overdue(found.tier_ms),
+        overdue: age(found.saved_ms.unwrap_or(found.started_ms)) > OVERDUE,
+        tier_overdue: age(found.tier_ms) > TIER_OVERDUE,
     })
 }
 

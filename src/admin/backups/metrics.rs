@@ -20,7 +20,7 @@ pub(super) static INTERVAL: LazyLock<IntGaugeVec> = LazyLock::new(|| {
 });
 
 pub static FAILURES: LazyLock<IntCounterVec> = LazyLock::new(|| {
-    let help = "Scheduled metadata backups that failed.";
+    let help = "Scheduled metadata backups, and attempts to save metadata changes, that failed.";
     let opts = Opts::new("enfilade_cluster_backup_failures_total", help);
     IntCounterVec::new(opts, LABELS).expect(VALID)
 });

@@ -21,8 +21,6 @@ use enfilade_storage_node::server::StorageNode;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use super::writer;
-
 /// The pause between two rounds. A restore loses the changes of up to two.
 const PERIOD: Duration = Duration::from_secs(5);
 
@@ -35,8 +33,9 @@ const TIER_PERIOD: Duration = Duration::from_secs(15);
 /// The pause after a failure to load partitions.
 const RETRY: Duration = Duration::from_secs(2);
 
-/// Logs go on a little beyond the fill at which objects and bases are refused.
-const LOG_FILL_PERCENT: u64 = 96;
+/// Chains may use space that objects may not: a full cluster still accepts deletes and small
+/// objects, and needs new bases after a restore, a split or the loss of a drive.
+const FILL_PERCENT: u64 = 98;
 
 /// History is cut short on a drive that is this full, or of which backups take this part.
 const TIGHT: (u64, u64) = (88, 32);
@@ -237,8 +236,7 @@ fn chain_drive(engine: &Engine) -> Option<ChainDrive> {
     Some(ChainDrive {
         id: engine.id(),
         folder: engine.backup_folder()?,
-        log_space: (fill.capacity / 100 * LOG_FILL_PERCENT).saturating_sub(fill.used),
-        base_space: writer::space(fill, 0),
+        space: (fill.capacity / 100 * FILL_PERCENT).saturating_sub(fill.used),
         is_tight: fill.used > fill.capacity / 100 * TIGHT.0 || backups > fill.capacity / TIGHT.1,
     })
 }

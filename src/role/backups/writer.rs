@@ -123,7 +123,7 @@ impl Store {
 }
 
 /// The bytes that backups may add to a drive on which they already take `backups` bytes.
-pub(super) fn space(fill: SpaceUsage, backups: u64) -> u64 {
+fn space(fill: SpaceUsage, backups: u64) -> u64 {
     let below_limit = (fill.capacity / 100 * FILL_LIMIT_PERCENT).saturating_sub(fill.used);
     below_limit.min((fill.capacity / 2).saturating_sub(backups))
 }

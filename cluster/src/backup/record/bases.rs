@@ -108,7 +108,7 @@ impl Recorder {
         let (chain, size) = (self.chain(drive, group.id), |path| {
             fs::metadata(path).map_or(0, |one| one.len())
         });
-        let (files, mut space) = (chain.files(), drive.base_space);
+        let (files, mut space) = (chain.files(), drive.space);
         let newest = files
             .iter()
             .rfind(|(index, kind)| *kind == Kind::Base && *index >= tail.start);
@@ -122,7 +122,7 @@ impl Recorder {
                 return Ok(());
             }
             // On a full drive too: only a new base lets the log be removed.
-            space = space.max(drive.log_space).max(log);
+            space = space.max(log);
         }
         let written = self.write_base(&chain, group, space, goes_on);
         let _ = fs::remove_file(chain.folder.join(PARTIAL));

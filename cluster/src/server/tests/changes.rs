@@ -51,8 +51,7 @@ impl Drives {
             let drives = [ChainDrive {
                 id: DriveId::new(id.into()),
                 folder: self.backups(id),
-                log_space: u64::MAX,
-                base_space: u64::MAX,
+                space: u64::MAX,
                 is_tight: false,
             }];
             let (view, interval) = (view.clone(), Duration::from_secs(3600));
