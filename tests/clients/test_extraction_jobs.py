@@ -8,6 +8,7 @@ import struct
 import subprocess
 import urllib.request
 import zlib
+from pathlib import Path
 
 import pytest
 import urllib3
@@ -126,3 +127,29 @@ def test_an_invalid_configuration_is_refused_before_anything_is_created(tmp_path
     assert done.returncode != 0
     assert "config.toml" in done.stderr and "[extractor]" in done.stderr
     assert os.listdir(tmp_path) == ["config.toml"]
+
+
+def test_one_process_forks_the_parsers_and_is_replaced_after_it_ends(tmp_path):
+    with cluster.start(tmp_path, *SMALL) as server:
+        s3 = server.client("s3")
+        s3.create_bucket(Bucket="media")
+        server.admin("bucket", "set", "media", "--extract", "on", "--wait")
+
+        def extract(*widths):
+            """Returns the forker, which has reaped its parsers."""
+            for width in widths:
+                s3.put_object(Bucket="media", Key=str(width), Body=png(width))
+            for width in widths:
+                cluster.wait_for(lambda w=width: found(server, f"image.width = {w}") == [str(w)])
+            pgrep = ["pgrep", "-P", str(server.run_file()["pid"]), "-x", "enfilade-fork"]
+            forker = int(subprocess.check_output(pgrep))
+            parsers = Path(f"/proc/{forker}/task/{forker}/children")
+            cluster.wait_for(lambda: not parsers.read_text())
+            return forker
+
+        first = extract(1)
+        assert extract(2, 3, 4) == first
+        os.kill(first, signal.SIGKILL)
+        cluster.wait_for(lambda: "State:\tZ" in Path(f"/proc/{first}/status").read_text())
+        assert extract(5) != first
+        assert not Path(f"/proc/{first}").exists()

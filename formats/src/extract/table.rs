@@ -70,6 +70,8 @@ pub(super) fn decode(bytes: &[u8]) -> Option<String> {
         [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
         // No text starts with this byte, but JPEG and MP3 files do.
         [0xff, ..] => return None,
+        // Most binary files are known before they are decoded.
+        _ if bytes.contains(&0) => return None,
         [0xef, 0xbb, 0xbf, rest @ ..] | rest => decode_bytes(rest).into_owned(),
     };
     // DOS programs end a file with Control-Z. Excel writes a vertical tab for a line break.

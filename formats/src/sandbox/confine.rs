@@ -1,4 +1,4 @@
-//! The start of a child: `enfilade sandbox PARENT MEMORY CPU_SECONDS [PROGRAM [ARGUMENT...]]`.
+//! The start of a child: `enfilade sandbox PARENT MEMORY CPU_SECONDS [--fork | PROGRAM...]`.
 //!
 //! The child gives up its resources itself, and then serves its parent or becomes `PROGRAM`.
 
@@ -16,7 +16,7 @@ use rustix::process::{
 
 use super::limits::{Allowance, STACK};
 use super::process::NOT_STARTED;
-use super::{SUBCOMMAND, child, isolate};
+use super::{SUBCOMMAND, child, fork, isolate};
 
 /// The stack of an external program, which is the default of Linux.
 const PROGRAM_STACK: u64 = 8 << 20;
@@ -57,8 +57,18 @@ fn run(arguments: &[OsString]) -> io::Result<()> {
         let number = text.and_then(|text| text.parse::<u64>().ok());
         number.ok_or_else(|| io::Error::other("this subcommand is internal; see `enfilade --help`"))
     };
-    confine(number(0)?, number(1)?, number(2)?)?;
-    if let [_, _, _, program, arguments @ ..] = arguments {
+    let (parent, memory, cpu_seconds) = (number(0)?, number(1)?, number(2)?);
+    confine(parent, memory)?;
+    let forks = arguments.get(3).is_some_and(|word| word == fork::ARGUMENT);
+    if forks {
+        let own = std::process::id();
+        rustix::thread::set_name(c"enfilade-fork")?;
+        fork::serve()?;
+        die_with(own.into())?;
+    }
+    // The soft limit sends SIGXCPU, which the parent can tell from a SIGKILL of another origin.
+    lower(Resource::Cpu, cpu_seconds, cpu_seconds.saturating_add(2))?;
+    if let ([_, _, _, program, arguments @ ..], false) = (arguments, forks) {
         lower(Resource::Stack, PROGRAM_STACK, PROGRAM_STACK)?;
         lower(Resource::Fsize, PROGRAM_FILE, PROGRAM_FILE)?;
         let error = Command::new(program).args(arguments).exec();
@@ -76,14 +86,24 @@ fn run(arguments: &[OsString]) -> io::Result<()> {
     isolate::filter_calls()?;
     // A panic reaches the parent as a message.
     std::panic::set_hook(Box::new(|_| {}));
-    child::serve(socket)
+    child::serve(socket)?;
+    // SAFETY: nothing is buffered, and the destructors of the C++ libraries would only cost time.
+    #[expect(unsafe_code, reason = "std has no exit without destructors")]
+    unsafe {
+        libc::_exit(0)
+    }
 }
 
-fn confine(parent: u64, memory: u64, cpu_seconds: u64) -> io::Result<()> {
+fn die_with(parent: u64) -> io::Result<()> {
     set_parent_process_death_signal(Some(Signal::KILL))?;
     if u64::from(std::os::unix::process::parent_id()) != parent {
         return Err(io::Error::other("the parent process has ended"));
     }
+    Ok(())
+}
+
+fn confine(parent: u64, memory: u64) -> io::Result<()> {
+    die_with(parent)?;
     close_inherited()?;
     // A core file would hold the object's plaintext. A limit of one byte is too small for a file,
     // and unlike zero it also stops the kernel from piping the core to a handler. The limit covers
@@ -93,9 +113,7 @@ fn confine(parent: u64, memory: u64, cpu_seconds: u64) -> io::Result<()> {
     rustix::thread::set_no_new_privs(true)?;
     // A child that cannot change its priority still works.
     let _ = rustix::process::nice(NICENESS);
-    lower(Resource::Data, memory, memory)?;
-    // The soft limit sends SIGXCPU, which the parent can tell from a SIGKILL of another origin.
-    lower(Resource::Cpu, cpu_seconds, cpu_seconds.saturating_add(2))
+    lower(Resource::Data, memory, memory)
 }
 
 /// Sets a limit, unless the inherited hard limit is lower.

@@ -6,6 +6,7 @@
 mod child;
 mod confine;
 mod failure;
+mod fork;
 mod isolate;
 mod limits;
 mod process;
@@ -28,7 +29,7 @@ use bytes::Bytes;
 use enfilade_query::select::Request;
 use tokio::io::AsyncReadExt as _;
 use tokio::net::unix::pipe;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
 
 pub(crate) use child::Results;
 pub use failure::{Failure, SourceError};
@@ -43,6 +44,10 @@ use wire::Work;
 
 /// The first argument of a child process.
 const SUBCOMMAND: &str = "sandbox";
+
+/// The parsers after which a forker is replaced. They share its address layout, and its own CPU
+/// time must stay far below their limit.
+const FORKS_MAX: u32 = 256;
 
 /// The most that an external program may print.
 const PRINTED_MAX: u64 = 1 << 20;
@@ -88,9 +93,14 @@ pub fn run_if_child() -> Option<ExitCode> {
 pub struct Sandbox {
     limits: Limits,
     slots: Arc<Semaphore>,
+    /// The process that forks the parsers of extractions, while it is idle.
+    forker: Arc<Mutex<Option<Forker>>>,
     #[cfg(any(test, feature = "test-util"))]
     in_process: bool,
 }
+
+/// A process of [`fork`], its control socket, and the number of its parsers so far.
+type Forker = (Process, UnixStream, u32);
 
 impl Sandbox {
     /// A sandbox whose children are the running executable, which must call [`run_if_child`].
@@ -99,6 +109,7 @@ impl Sandbox {
         Self {
             limits,
             slots: Arc::new(Semaphore::new(limits.children)),
+            forker: Arc::default(),
             #[cfg(any(test, feature = "test-util"))]
             in_process: false,
         }
@@ -122,13 +133,19 @@ impl Sandbox {
     /// When the parser crashes or exceeds a limit, or on a [transient](Failure::is_transient)
     /// failure. Damage that a parser recognises is part of the result.
     pub async fn extract(&self, source: &dyn Source, found: &mut Extracted) -> Result<(), Failure> {
-        let mut session = self.start(source.size(), Work::Extract).await?;
+        let (mut session, control) = self.fork(source.size()).await?;
         // A result is far smaller than the longest output, and replaces the previous one.
         while let Step::Output(bytes) = session.step(source).await? {
             if !bytes.is_empty() {
                 let sent: Extracted = postcard::from_bytes(&bytes).map_err(Failure::garbled)?;
                 *found = sent.bounded();
             }
+        }
+        if let (Some(mut process), Some((control, forks))) = (session.process, control)
+            && forks < FORKS_MAX
+        {
+            let _slot = process.slot.take();
+            *self.forker.lock().await = Some((process, control, forks));
         }
         Ok(())
     }
@@ -204,6 +221,39 @@ impl Sandbox {
     async fn slot(&self) -> Result<OwnedSemaphorePermit, Failure> {
         let slot = Arc::clone(&self.slots).acquire_owned().await;
         slot.map_err(Failure::unavailable)
+    }
+
+    /// Starts an extraction. Returns the rest of the [`Forker`] with it.
+    async fn fork(&self, size: u64) -> Result<(Session, Option<(UnixStream, u32)>), Failure> {
+        let allowance = self.limits.allowance(size);
+        // A forker imposes the same limits on all its parsers.
+        let is_direct = !self.limits.cpu_per_mib.is_zero();
+        #[cfg(any(test, feature = "test-util"))]
+        let is_direct = is_direct || self.in_process;
+        if is_direct {
+            return Ok((self.start(size, Work::Extract).await?, None));
+        }
+        let slot = self.slot().await?;
+        let (ours, theirs) = UnixStream::pair().map_err(Failure::unavailable)?;
+        let idle = self.forker.lock().await.take();
+        let idle = idle.filter(|(_, control, _)| fork::request(control, &theirs).is_ok());
+        let (process, control, forks) = match idle {
+            Some((mut process, control, forks)) => {
+                process.slot = Some(slot);
+                (process, control, forks)
+            }
+            None => {
+                let (control, input) = UnixStream::pair().map_err(Failure::unavailable)?;
+                fork::request(&control, &theirs).map_err(Failure::unavailable)?;
+                let mut command = confine::command(&allowance, &[]);
+                command.arg(fork::ARGUMENT);
+                command.stdin(OwnedFd::from(input)).stdout(Stdio::null());
+                (Process::start(command, slot).await?, control, 0)
+            }
+        };
+        drop(theirs);
+        let session = Session::open(ours, Some(process), allowance, size, Work::Extract).await?;
+        Ok((session, Some((control, forks + 1))))
     }
 
     async fn start(&self, size: u64, work: Work) -> Result<Session, Failure> {

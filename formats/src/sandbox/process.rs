@@ -32,11 +32,14 @@ const CRASHES: [Signal; 8] = [
 ];
 
 /// A child process. Dropping it kills the child's process group.
+#[derive(Debug)]
 pub(super) struct Process {
     pid: Pid,
     exit: oneshot::Receiver<io::Result<Exit>>,
-    /// The child is reaped only after this is dropped, so `pid` cannot name another process.
-    _reap: oneshot::Sender<()>,
+    /// The child is reaped only after this is used, so `pid` cannot name another process.
+    reap: Option<oneshot::Sender<Option<OwnedSemaphorePermit>>>,
+    /// Held until the child has been reaped.
+    pub(super) slot: Option<OwnedSemaphorePermit>,
 }
 
 impl Process {
@@ -52,10 +55,7 @@ impl Process {
         command.stderr(Stdio::piped()).process_group(0);
         let (started, process) = oneshot::channel();
         let thread = std::thread::Builder::new().name("sandbox".to_owned());
-        let spawned = thread.spawn(move || {
-            supervise(command, started);
-            drop(slot);
-        });
+        let spawned = thread.spawn(move || supervise(command, slot, started));
         spawned.map_err(Failure::unavailable)?;
         let process = process.await.map_err(Failure::unavailable)?;
         process.map_err(Failure::unavailable)
@@ -72,10 +72,17 @@ impl Drop for Process {
     fn drop(&mut self) {
         // The only error is that the group has already ended.
         let _ = kill_process_group(self.pid, Signal::KILL);
+        if let Some(reap) = self.reap.take() {
+            drop(reap.send(self.slot.take()));
+        }
     }
 }
 
-fn supervise(mut command: Command, started: oneshot::Sender<io::Result<Process>>) {
+fn supervise(
+    mut command: Command,
+    slot: OwnedSemaphorePermit,
+    started: oneshot::Sender<io::Result<Process>>,
+) {
     let spawned = command.spawn();
     // The command holds the child's ends of the socket and the pipes.
     drop(command);
@@ -89,11 +96,15 @@ fn supervise(mut command: Command, started: oneshot::Sender<io::Result<Process>>
     drop(started.send(Ok(Process {
         pid: Pid::from_child(&child),
         exit,
-        _reap: reap,
+        reap: Some(reap),
+        slot: Some(slot),
     })));
     drop(exited.send(await_exit(&mut child)));
-    let _ = dropped.blocking_recv();
+    let _slot = dropped.blocking_recv();
     let _ = child.wait();
+    // The first process of a container inherits the children of the child.
+    let group = || WaitId::Pgid(Some(Pid::from_child(&child)));
+    while waitid(group(), WaitIdOptions::EXITED).is_ok() {}
 }
 
 /// Waits for the child to end, without reaping it.
@@ -128,6 +139,7 @@ fn cpu_time(pid: u32) -> Option<Duration> {
 }
 
 /// The end of a child.
+#[derive(Debug)]
 pub(super) struct Exit {
     code: Option<i32>,
     signal: Option<i32>,

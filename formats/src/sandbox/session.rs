@@ -27,7 +27,7 @@ pub(super) enum Step {
 pub(super) struct Session {
     socket: BufReader<UnixStream>,
     /// `None` for the in-process stand-in.
-    process: Option<Process>,
+    pub(super) process: Option<Process>,
     allowance: Allowance,
     waited: Duration,
     pub(super) scanned: u64,
