@@ -252,7 +252,7 @@ pub(crate) fn make(
             let when = if until_ms == u64::MAX {
                 ""
             } else {
-                " from before --until"
+                " from before --until, which may be too early"
             };
             let root = backups::newest_changes(cluster, (folder, drives), until_ms)?;
             let folder = folder.unwrap_or(Path::new("the drives"));
@@ -276,6 +276,13 @@ pub(crate) fn make(
         "{} is a backup of cluster {found}, but this is cluster {cluster}",
         folder.display()
     );
+    if matches!(from, Saved::Changes(_, u64::MAX)) && saved < known {
+        eprintln!(
+            "warning: incarnation {known} has saved no changes here, so those of incarnation \
+             {saved} are restored; any write since the last restore is lost, unless another node or \
+             the backup tier has newer changes"
+        );
+    }
     let seconds = Env::real().clock.wall_ms() / 1000;
     let now = Incarnation::new(u32::try_from(seconds).unwrap_or(0));
     let incarnation = now.max(known.max(saved).next());

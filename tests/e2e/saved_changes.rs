@@ -24,22 +24,26 @@ fn body(number: u64) -> Vec<u8> {
     )
 }
 
-/// Removes every replica, and restores.
-async fn restore(cluster: &mut Cluster, from: &[&str]) {
+/// Removes every replica, and runs `meta restore`. Returns its warnings.
+async fn begin_restore(cluster: &Cluster, from: &[&str]) -> String {
     let data = cluster.data();
     for enclosure in std::fs::read_dir(data.join("enclosures")).unwrap() {
         let _ = std::fs::remove_dir_all(enclosure.unwrap().path().join("meta"));
     }
     let order = [&["meta", "restore", "--data", data.to_str().unwrap()], from].concat();
     let restored = run(&order).await;
-    assert!(
-        restored.status.success(),
-        "{}",
-        String::from_utf8_lossy(&restored.stderr)
-    );
+    let warnings = String::from_utf8_lossy(&restored.stderr).into_owned();
+    assert!(restored.status.success(), "{warnings}");
+    warnings
+}
+
+/// Like [`begin_restore`], and makes the cluster writable.
+async fn restore(cluster: &mut Cluster, from: &[&str]) -> String {
+    let warnings = begin_restore(cluster, from).await;
     cluster.up().await;
     until_told(cluster).await;
     eventually(|| async { cluster.admin(&["meta", "restore", "finish"]).await.is_ok() }).await;
+    warnings
 }
 
 /// Waits until the status reports that all earlier changes are saved.
@@ -76,7 +80,17 @@ async fn a_cluster_that_loses_all_replicas_under_load_is_restored_with_its_saved
     until_saved(&cluster).await;
     cluster.kill_all().await;
     load.abort();
-    restore(&mut cluster, &["--latest"]).await;
+    let fallback = "has saved no changes";
+    assert!(
+        !begin_restore(&cluster, &["--latest"])
+            .await
+            .contains(fallback)
+    );
+    assert!(
+        restore(&mut cluster, &["--latest"])
+            .await
+            .contains(fallback)
+    );
     let client = cluster.client();
     for number in 0..40 {
         assert!(get(&client, BUCKET, &format!("{number:02}")).await == body(number));
