@@ -26,6 +26,7 @@ import tempfile
 import time
 import zlib
 from collections.abc import Callable, Iterable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
@@ -226,33 +227,45 @@ def cluster(program: str, flags: str) -> Iterator[Cluster]:
             started.kill()
 
 
-def idle_figures(program: str, objects: int) -> list[float]:
-    with cluster(program, f"{MANY_VOLUMES} --drives 24 --volume-target 16KiB") as one:
-        one.split(range(10_000, objects, 10_000))
+def load(one: Cluster, objects: int) -> None:
+    one.split(range(10_000, objects, 10_000))
+    with ThreadPoolExecutor() as pool:
+        volumes = pool.submit(one.fill_volumes, objects // 200, objects, 40_000, 72)
         one.send("PUT", (number * 7919 % objects for number in range(objects)), 16)
-        one.fill_volumes(objects // 200, objects, 40_000, 72)
-        time.sleep(90)
-        before = one.cpu()
-        time.sleep(60)
-        idle = (one.cpu() - before) / 60
-        status = statistics.median(until(lambda: one.admin("status")) for _ in range(9))
-        saved = one.saved_bytes("[ls]*")
-        one.send("PUT", range(1, objects, objects // 2000), 16)
-        time.sleep(12)
-        saved = one.saved_bytes("[ls]*") - saved
-        process = Path(f"/proc/{one.server.pid}/status").read_text()
-        peak = int(process.split("VmHWM:")[1].split()[0]) / 1024
-        print(
-            f"{objects} objects, {len(one.admin('partition', 'list')) - 1} partitions, "
-            f"{one.sealed()} volumes: idle {idle:.1%} of a core, status {status * 1000:.0f} ms, "
-            f"{saved} bytes saved for 2000 writes, at most {peak:.0f} MiB"
-        )
-        print(f"restored in {one.restore('--latest'):.0f} s")
-        return [idle, status, saved]
+        volumes.result()
+
+
+def figures(one: Cluster, objects: int, idle: float) -> list[float]:
+    status = statistics.median(until(lambda: one.admin("status")) for _ in range(15))
+    saved = one.saved_bytes("[ls]*")
+    one.send("PUT", range(1, objects, objects // 2000), 16)
+    time.sleep(12)
+    saved = one.saved_bytes("[ls]*") - saved
+    process = Path(f"/proc/{one.server.pid}/status").read_text()
+    peak = int(process.split("VmHWM:")[1].split()[0]) / 1024
+    print(
+        f"{objects} objects, {len(one.admin('partition', 'list')) - 1} partitions, "
+        f"{one.sealed()} volumes: idle {idle:.1%} of a core, status {status * 1000:.0f} ms, "
+        f"{saved} bytes saved for 2000 writes, at most {peak:.0f} MiB"
+    )
+    print(f"restored in {one.restore('--latest'):.0f} s")
+    one.kill()
+    return [idle, status, saved]
 
 
 def idle(program: str, objects: str = "200000") -> None:
-    small, large = (idle_figures(program, int(objects) * factor) for factor in (1, 10))
+    flags = f"{MANY_VOLUMES} --drives 24 --volume-target 16KiB"
+    sizes = int(objects), 10 * int(objects)
+    with cluster(program, flags) as first, cluster(program, flags) as second:
+        both = first, second
+        with ThreadPoolExecutor() as pool:
+            list(pool.map(load, both, sizes))
+        # Bases, rebalancing and compaction follow the writes.
+        time.sleep(240)
+        before = [one.cpu() for one in both]
+        time.sleep(120)
+        shares = [(one.cpu() - cpu) / 120 for one, cpu in zip(both, before, strict=True)]
+        small, large = map(figures, both, sizes, shares)
     subprocess.check_call([program, "memory", "--drives", "72", "--clients", str(CONNECTIONS)])
     ratios = [after / before for before, after in zip(small, large, strict=True)]
     print("ratios of idle CPU, status and saved bytes:", *(f"{one:.2f}" for one in ratios))
@@ -339,7 +352,7 @@ def extract(program: str) -> None:
             BUCKET,
             "image.width = 50000",
             "--admin",
-            one.run["admin"],
+            f"http://{one.run['admin']}",
         ]
         found = subprocess.check_output(search, text=True)
         require(all(key(number) in found for number in range(count)), "the extracted fields")
