@@ -23,7 +23,7 @@ use crate::api::heartbeat::{DriveReport, GatewayHeartbeat, Heartbeat, HeartbeatR
 use crate::api::key::{ObjectKey, RowPrefix};
 use crate::api::level::Level;
 use crate::api::loading::Loading;
-use crate::api::pending::{PendingAnswer, PendingCall};
+use crate::api::pending::{DueVolumes, PendingAnswer, PendingCall};
 use crate::api::qos::{Allotments, DemandReport};
 use crate::api::query::{
     BlobAt, FetchedObject, GroupStatus, ListPage, ListQuery, PartsPage, PartsQuery, StoredParts,
@@ -287,6 +287,11 @@ pub enum Call {
     },
     /// Reads the plan of a restore whose partitions the nodes load.
     Loading,
+    /// Reads the volumes for which [`Call::Dead`] may return blobs.
+    DeadVolumes {
+        /// The partition.
+        partition: PartitionId,
+    },
 }
 
 /// The response to a [`Call`].
@@ -374,6 +379,8 @@ pub enum Answer {
     References(Vec<Option<Blob>>),
     /// The response to [`Call::Loading`].
     Loading(Option<Loading>),
+    /// The response to [`Call::DeadVolumes`].
+    DeadVolumes(DueVolumes),
 }
 
 impl Answer {
@@ -405,6 +412,7 @@ impl Call {
             | Self::Usages { partition, .. }
             | Self::Middle { partition }
             | Self::Dead { partition, .. }
+            | Self::DeadVolumes { partition }
             | Self::Upload { partition, .. }
             | Self::Owners { partition, .. }
             | Self::References { partition, .. }
@@ -453,9 +461,11 @@ impl Call {
             | Self::Usages { .. }
             | Self::Record { .. } => Level::SECOND,
             Self::Pending(_) | Self::Demand(_) => Level::SECOND,
-            Self::Reads(_) | Self::Retention | Self::References { .. } | Self::Loading => {
-                Level::THIRD
-            }
+            Self::Reads(_)
+            | Self::Retention
+            | Self::References { .. }
+            | Self::Loading
+            | Self::DeadVolumes { .. } => Level::THIRD,
             _ => Level::FIRST,
         }
     }
@@ -501,7 +511,7 @@ impl Call {
             Self::Roles => "roles",
             Self::Export { .. } => "export",
             Self::FoundShards(_) => "found_shards",
-            Self::Dead { .. } => "dead",
+            Self::Dead { .. } | Self::DeadVolumes { .. } => "dead",
             Self::Documents(_) => "documents",
             Self::Upload { .. } => "upload",
             Self::Owners { .. } => "owners",

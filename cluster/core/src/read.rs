@@ -1,5 +1,7 @@
 //! Serves read requests from a snapshot of the rows, without side effects.
 
+use std::time::Duration;
+
 use enfilade_placement::{BucketId, Epoch, PartitionId};
 
 use crate::api::error::MetadataError;
@@ -70,6 +72,10 @@ pub fn answer(
         } => {
             let dead = partition::read::dead(rows, *partition, *volume, limited(*limit));
             Answer::Dead(dead.map_err(failed)?)
+        }
+        Call::DeadVolumes { partition } => {
+            let volumes = crate::reports::pending::due_volumes(rows, *partition, Duration::ZERO);
+            Answer::DeadVolumes(volumes.map_err(failed)?)
         }
         Call::Loading => Answer::Loading(root::read::loading(rows).map_err(failed)?),
         Call::Documents(query) => {

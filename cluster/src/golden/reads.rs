@@ -34,5 +34,10 @@ fn reports_of_reads_keep_their_encoding_and_their_hashes() {
     let spare = seconds(140);
     let retention = Answer::Retention(Retention { spare, needs });
     lines.add("answer-retention", &retention);
+    let partition = enfilade_placement::PartitionId::new(5);
+    assert_eq!(Call::DeadVolumes { partition }.since(), Level::THIRD);
+    lines.add("call-dead-volumes", &Call::DeadVolumes { partition });
+    let volumes = crate::api::pending::DueVolumes::Any;
+    lines.add("answer-dead-volumes", &Answer::DeadVolumes(volumes));
     lines.compare("level3-reads.txt");
 }

@@ -541,12 +541,13 @@ impl Group {
     /// Whether this replica is the leader and a quorum has recently confirmed it. A leader that was
     /// removed from its group without being told keeps believing that it leads.
     pub(crate) fn is_followed(&self) -> bool {
-        let state = self.metrics();
-        let mut voters = state.membership_config.membership().voter_ids();
-        let heard = state.last_quorum_acked;
         self.leads()
-            && (voters.all(|voter| voter == state.id)
-                || heard.is_some_and(|heard| heard.elapsed() < self.trusted_lease))
+            && self.with_metrics(|state| {
+                let mut voters = state.membership_config.membership().voter_ids();
+                let heard = state.last_quorum_acked;
+                voters.all(|voter| voter == state.id)
+                    || heard.is_some_and(|heard| heard.elapsed() < self.trusted_lease)
+            })
     }
 
     /// Whether this replica is a voter of its group, as far as it knows.
@@ -558,17 +559,24 @@ impl Group {
 
     /// Terms, indices, members.
     pub(crate) fn metrics(&self) -> RaftMetrics<TypeConfig> {
-        self.raft.metrics().borrow_watched().clone()
+        self.with_metrics(Clone::clone)
+    }
+
+    /// Reads [`Self::metrics`] without a copy. `read` must not call the group.
+    pub(crate) fn with_metrics<T>(&self, read: impl FnOnce(&RaftMetrics<TypeConfig>) -> T) -> T {
+        read(&self.raft.metrics().borrow_watched())
     }
 
     /// Takes a snapshot position, up to which the log may be purged, once the log is long enough.
     /// While a replica catches up, the log is kept as long as the device `has_room`. Otherwise the
     /// entries following its snapshot would be purged before the transfer ends, forcing another.
     pub(crate) async fn bound_log(&self, settings: &RaftSettings, has_room: bool) {
-        let state = self.metrics();
         let index = |position: Option<LogId>| position.map_or(0, |position| position.index);
-        let entries = index(state.last_applied).saturating_sub(index(state.snapshot));
-        let longer = match is_catching_up(&state, settings) {
+        let (entries, is_awaited) = self.with_metrics(|state| {
+            let entries = index(state.last_applied).saturating_sub(index(state.snapshot));
+            (entries, is_catching_up(state, settings))
+        });
+        let longer = match is_awaited {
             true if has_room => return,
             true => KEPT_FOR_OTHERS,
             false => 1,

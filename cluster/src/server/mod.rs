@@ -505,6 +505,7 @@ const fn pages(call: &Call) -> bool {
             | Call::LedgerOf(_)
             | Call::FoundShards(_)
             | Call::Dead { .. }
+            | Call::DeadVolumes { .. }
             | Call::Documents(_)
             | Call::Owners { .. }
             | Call::References { .. }

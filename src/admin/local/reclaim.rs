@@ -1,8 +1,8 @@
 //! Measures the bytes that local drives hold for deleted objects and for shards that moved away.
 //!
 //! The garbage queue names blobs without their sizes, so only the drives can count the bytes. Each
-//! report measures the volumes that were measured least recently, within a time budget, and uses
-//! earlier results for the others.
+//! report measures the volumes with garbage or moves and a few others, in turn and within a time
+//! budget, and uses earlier results for the rest.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -10,13 +10,17 @@ use std::time::Duration;
 
 use anyhow::Result;
 use enfilade_core::api::MetadataClient;
+use enfilade_core::api::pending::{DueGarbage, DueVolumes};
 use enfilade_core::api::reads::Retention;
 use enfilade_core::api::root::RootView;
 use enfilade_placement::{BlobId, DriveId, VolumeId};
-use enfilade_storage_node::engine::{Engine, ShardKey, ShardStats};
+use enfilade_storage_node::engine::{Engine, ShardKey};
 
 /// The time that one report spends on measuring.
 const BUDGET: Duration = Duration::from_millis(700);
+
+/// The volumes that one report measures without a reason, to find shards that have moved away.
+const OTHERS_MAX: usize = 256;
 
 /// Deleted blobs that are counted for each volume and partition.
 const BLOBS_MAX: usize = 10_000;
@@ -27,10 +31,12 @@ const PAGE: usize = 256;
 /// The results of earlier measurements.
 #[derive(Default)]
 pub(super) struct Reclaimable {
-    /// The last measurement of each shard.
+    /// The last measurement of each shard that has obsolete bytes.
     shards: BTreeMap<(DriveId, ShardKey), Measurement>,
     /// The volume that was measured last.
     cursor: Option<VolumeId>,
+    /// The volume that was measured last without a reason.
+    other: Option<VolumeId>,
 }
 
 #[derive(Clone, Copy)]
@@ -50,7 +56,7 @@ impl Measurement {
     }
 }
 
-type Shard<'a> = (&'a Arc<Engine>, ShardStats);
+type Shard<'a> = (ShardKey, &'a Arc<Engine>);
 
 impl Reclaimable {
     /// Measures as many volumes as the budget allows.
@@ -60,29 +66,38 @@ impl Reclaimable {
         view: &RootView,
         engines: impl Iterator<Item = &'a Arc<Engine>>,
     ) {
-        let mut volumes: BTreeMap<VolumeId, Vec<Shard<'a>>> = BTreeMap::new();
-        for engine in engines {
-            for shard in engine.shards().into_iter().filter(|one| one.live > 0) {
-                let shards = volumes.entry(shard.key.volume).or_default();
-                shards.push((engine, shard));
-            }
-        }
+        let of_engine = |engine: &'a Arc<Engine>| {
+            let shards = engine.shards().into_iter().filter(|one| one.live > 0);
+            shards.map(move |shard| (shard.key, engine))
+        };
+        let mut shards: Vec<Shard<'a>> = engines.flat_map(of_engine).collect();
+        shards.sort_by_key(|(key, _)| key.volume);
+        let of_volume = |id: VolumeId| {
+            let rest = &shards[shards.partition_point(|(key, _)| key.volume < id)..];
+            &rest[..rest.partition_point(|(key, _)| key.volume == id)]
+        };
         self.shards
-            .retain(|(_, key), _| volumes.contains_key(&key.volume));
-        let mut turn: Vec<_> = volumes.into_iter().collect();
-        let measured = turn.partition_point(|(id, _)| Some(*id) <= self.cursor);
-        turn.rotate_left(measured);
+            .retain(|(_, key), _| !of_volume(key.volume).is_empty());
+        let mut volumes = Vec::from_iter(shards.iter().map(|(key, _)| key.volume));
+        volumes.dedup();
         let measure = async {
+            let mut garbage = Vec::new();
+            for partition in view.partitions.keys() {
+                let volumes = metadata.dead_volumes(*partition).await;
+                garbage.push((*partition, volumes.unwrap_or(DueVolumes::Any)));
+            }
+            garbage.retain(|(_, volumes)| !volumes.is_empty());
+            let turn = self.turn(view, &garbage, volumes);
             let retention = metadata
                 .retention()
                 .await
                 .ok()
                 .flatten()
                 .unwrap_or_default();
-            for (id, shards) in &turn {
-                self.cursor = Some(*id);
+            for id in turn {
+                self.cursor = Some(id);
                 if let Err(error) = self
-                    .measure(metadata, (view, &retention), *id, shards)
+                    .measure(metadata, (view, &retention, &garbage), id, of_volume(id))
                     .await
                 {
                     tracing::debug!(volume = %id, %error, "failed to measure reclaimable space");
@@ -93,19 +108,53 @@ impl Reclaimable {
         let _ = tokio::time::timeout(BUDGET, measure).await;
     }
 
+    /// Those of the sorted `volumes` that are to be measured, starting after the cursor.
+    fn turn(
+        &mut self,
+        view: &RootView,
+        garbage: &DueGarbage,
+        mut volumes: Vec<VolumeId>,
+    ) -> Vec<VolumeId> {
+        let first = volumes.partition_point(|id| Some(*id) <= self.other);
+        let others = volumes[first..].iter().take(OTHERS_MAX);
+        let mut chosen = BTreeSet::from_iter(others.copied());
+        self.other = chosen
+            .last()
+            .copied()
+            .filter(|id| Some(id) != volumes.last());
+        chosen.extend(self.shards.keys().map(|(_, key)| key.volume));
+        chosen.extend(view.moves.intents.iter().map(|intent| intent.volume));
+        for (_, due) in garbage {
+            match due {
+                DueVolumes::Only(some) => chosen.extend(some),
+                DueVolumes::Any => {
+                    chosen.extend(&volumes);
+                    break;
+                }
+            }
+        }
+        volumes.retain(|id| chosen.contains(id));
+        let measured = volumes.partition_point(|id| Some(*id) <= self.cursor);
+        volumes.rotate_left(measured);
+        volumes
+    }
+
     async fn measure(
         &mut self,
         metadata: &dyn MetadataClient,
-        (view, retention): (&RootView, &Retention),
+        (view, retention, garbage): (&RootView, &Retention, &DueGarbage),
         id: VolumeId,
         shards: &[Shard<'_>],
     ) -> Result<()> {
         let volume = metadata.volumes(&[id]).await?.pop();
         let mut deleted = BTreeSet::new();
-        for partition in view.partitions.keys() {
+        for (partition, _) in garbage.iter().filter(|(_, due)| due.contains(id)) {
             deleted.extend(metadata.dead(*partition, id, BLOBS_MAX).await?);
         }
-        for (engine, shard) in shards {
+        for (key, engine) in shards {
+            let Some(shard) = engine.shard_stats(*key) else {
+                continue;
+            };
             let (drive, member) = (engine.id(), shard.key.member);
             let moved = volume.as_ref().is_some_and(|volume| {
                 let arrives = view.moves.intent(id, member).is_some_and(|m| m.to == drive);
@@ -120,27 +169,32 @@ impl Reclaimable {
                 obsolete,
                 retained,
             };
-            self.shards.insert((drive, shard.key), measurement);
+            match obsolete {
+                0 => self.shards.remove(&(drive, shard.key)),
+                _ => self.shards.insert((drive, shard.key), measurement),
+            };
         }
         Ok(())
     }
 
     /// The bytes that a drive will free: obsolete fragments, and dropped ones that take space.
     pub(super) fn on(&self, engine: &Engine) -> u64 {
-        let of_shard = |shard: &ShardStats| {
-            let measured = self.shards.get(&(engine.id(), shard.key));
-            shard.dead + measured.map_or(0, |measured| measured.remaining(shard.live))
-        };
-        engine.shards().iter().map(of_shard).sum()
+        let dead: u64 = engine.shards().iter().map(|shard| shard.dead).sum();
+        dead + self.remaining(engine).map(|(_, bytes)| bytes).sum::<u64>()
     }
 
     /// The part of [`Self::on`] that running reads may need.
     pub(super) fn retained_on(&self, engine: &Engine) -> u64 {
-        let of_shard = |shard: &ShardStats| {
-            let measured = self.shards.get(&(engine.id(), shard.key));
-            measured.map_or(0, |one| one.retained.min(one.remaining(shard.live)))
-        };
-        engine.shards().iter().map(of_shard).sum()
+        let retained = |(one, bytes): (Measurement, u64)| one.retained.min(bytes);
+        self.remaining(engine).map(retained).sum()
+    }
+
+    /// The measurements of a drive, each with the obsolete bytes that remain.
+    fn remaining(&self, engine: &Engine) -> impl Iterator<Item = (Measurement, u64)> {
+        let own = (self.shards.iter()).filter(|((drive, _), _)| *drive == engine.id());
+        own.filter_map(|((_, key), one)| {
+            Some((*one, one.remaining(engine.shard_stats(*key)?.live)))
+        })
     }
 }
 
@@ -171,4 +225,30 @@ async fn bytes_of(
         next = last.and_then(|last| blobs.range(last..).copied().find(|blob| *blob > last));
     }
     Ok((bytes, retained))
+}
+
+#[cfg(test)]
+mod tests {
+    use enfilade_placement::PartitionId;
+
+    use super::*;
+
+    #[test]
+    fn a_report_measures_the_volumes_with_garbage_and_a_bounded_turn_of_the_others() {
+        let (mut reclaimable, view) = (Reclaimable::default(), RootView::default());
+        let all = Vec::from_iter((0..10_000).map(VolumeId::new));
+        let garbage = |volumes| vec![(PartitionId::new(1), volumes)];
+        for _round in 0..2 {
+            let mut seen = BTreeSet::new();
+            for _ in 0..all.len().div_ceil(OTHERS_MAX) {
+                let some = garbage(DueVolumes::Only(vec![all[7777]]));
+                let turn = reclaimable.turn(&view, &some, all.clone());
+                assert!(turn.contains(&all[7777]) && turn.len() <= OTHERS_MAX + 1);
+                seen.extend(turn);
+            }
+            assert_eq!(seen.len(), all.len());
+        }
+        let turn = reclaimable.turn(&view, &garbage(DueVolumes::Any), all.clone());
+        assert_eq!(turn, all);
+    }
 }

@@ -109,15 +109,15 @@ pub(crate) fn drive_folders(config: &NodeConfig) -> Vec<PathBuf> {
 
 /// The size of all files below a folder.
 pub(super) fn bytes_in(folder: &Path) -> u64 {
-    let size = |entry: io::Result<fs::DirEntry>| {
-        let entry = entry.ok()?;
-        let metadata = entry.metadata().ok()?;
-        Some(match metadata.is_dir() {
-            true => bytes_in(&entry.path()),
-            false => metadata.len(),
-        })
-    };
-    fs::read_dir(folder).map_or(0, |entries| entries.filter_map(size).sum())
+    fs::read_dir(folder).map_or(0, |entries| entries.flatten().filter_map(bytes_of).sum())
+}
+
+/// Like [`bytes_in`], for a file or a folder.
+pub(super) fn bytes_of(entry: fs::DirEntry) -> Option<u64> {
+    match entry.file_type().ok()?.is_dir() {
+        true => Some(bytes_in(&entry.path())),
+        false => Some(entry.metadata().ok()?.len()),
+    }
 }
 
 /// Removes a folder if it exists.

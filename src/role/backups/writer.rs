@@ -56,10 +56,14 @@ impl Store {
         Some(store)
     }
 
-    /// Reports the size of the folder to the engine. Blocks.
+    /// Reports the size of the folder to the engine, with the changes as they were. Blocks.
     pub(super) fn measure(&self) {
-        let bytes = catalog::bytes_in(&self.folder);
-        self.engine.set_backup_bytes(bytes);
+        let entries = fs::read_dir(&self.folder).into_iter().flatten();
+        let others = entries
+            .flatten()
+            .filter(|one| one.file_name() != changes::FOLDER);
+        let bytes: u64 = others.filter_map(catalog::bytes_of).sum();
+        self.engine.set_backup_bytes(bytes + self.changes);
     }
 
     /// The bytes that backups may still add.

@@ -79,7 +79,7 @@ pub(super) async fn reconcile(context: Arc<Context>) {
     let mut left: DepartureTimes = marked.map(|shard| (shard, context.now())).collect();
     let mut later = RecheckTimes::new();
     while context
-        .pause(context.node.host().settings.garbage_interval)
+        .pause_pass(context.node.host().settings.garbage_interval)
         .await
     {
         context

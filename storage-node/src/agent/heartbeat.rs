@@ -22,8 +22,11 @@ pub(super) async fn beat(context: Arc<Context>) {
     // A restart of this worker must not put an isolated node back in service.
     let mut was_isolated = context.isolation().is_some();
     let mut sizes = SizeReporter::default();
-    loop {
+    for round in 0_u64.. {
         measure(&context);
+        if round.is_multiple_of(context.stretch().into()) {
+            measure_shards(&context);
+        }
         let isolated = context.isolation().is_some();
         if !(isolated && was_isolated) {
             let mut beat = compose(&context);
@@ -217,6 +220,11 @@ fn measure(context: &Context) {
             .with_label_values(label)
             .set(gauge(condition.used));
     }
+}
+
+/// Updates the gauges of the engines, which takes a pass over all shards.
+fn measure_shards(context: &Context) {
+    let metrics = &context.node.host().metrics;
     for engine in context.node.engines() {
         let drive = engine.id().to_string();
         let label = &[drive.as_str()];

@@ -56,7 +56,7 @@ pub(super) async fn compact(context: Arc<Context>, engine: Weak<Engine>) {
         idle: Some(settings.compact_rate.get()),
         gives_way: false,
     };
-    while context.pause(settings.compact_interval).await {
+    while context.pause_pass(settings.compact_interval).await {
         // The backup that the cluster was restored from may still reference dead data.
         if context.is_recovering() {
             continue;
@@ -139,7 +139,7 @@ pub(super) async fn scrub(context: Arc<Context>, engine: Weak<Engine>) {
                 })
                 .await;
         }
-        if !context.pause(SCRUB_PAUSE).await {
+        if !context.pause_pass(SCRUB_PAUSE).await {
             return;
         }
     }
@@ -151,7 +151,7 @@ pub(super) async fn watch_scrub(context: Arc<Context>) {
     let (period, within) = (settings.scrub_period, settings.scrub_period / DUE);
     let metrics = &context.node.host().metrics.upkeep;
     metrics.scrub_period.set(gauge(period.as_secs()));
-    while context.pause(settings.probe_interval).await {
+    while context.pause_pass(settings.probe_interval).await {
         let mut scrubs = BTreeMap::new();
         for id in context.drives() {
             let Some(engine) = context.engine(id) else {

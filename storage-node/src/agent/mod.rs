@@ -53,6 +53,9 @@ const WATCH_WAIT: Duration = Duration::from_secs(10);
 /// Retry delay after a failed poll.
 const WATCH_PAUSE: Duration = Duration::from_millis(500);
 
+/// The most shards of a node that a periodic pass visits per interval, on average.
+const SHARDS_PER_INTERVAL: usize = 1000;
+
 /// How long shutdown waits for in-flight requests, and its polling interval.
 const SHUTDOWN_WAIT: Duration = Duration::from_secs(5);
 const SHUTDOWN_PAUSE: Duration = Duration::from_millis(5);
@@ -411,6 +414,20 @@ impl Context {
             () = self.stop.cancelled() => false,
             () = self.node.host().env.clock.sleep(time) => true,
         }
+    }
+
+    /// The factor by which a periodic pass over all shards is made rarer, so that its cost per
+    /// second does not grow with the data. It is about 10 on a full node.
+    fn stretch(&self) -> u32 {
+        let shards: usize = (self.node.engines().iter())
+            .map(|engine| engine.shard_count())
+            .sum();
+        u32::try_from(shards.div_ceil(SHARDS_PER_INTERVAL)).map_or(u32::MAX, |times| times.max(1))
+    }
+
+    /// Like [`Self::pause`], between two passes over all shards.
+    async fn pause_pass(&self, interval: Duration) -> bool {
+        self.pause(interval.saturating_mul(self.stretch())).await
     }
 
     /// Runs `act`, cancelling it if the agent stops.

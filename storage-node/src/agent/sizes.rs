@@ -10,51 +10,45 @@ use crate::engine::{ShardKey, ShardStats};
 /// Sealed shards per heartbeat, about 3 KB. A full node reports its 10,000 in 40 seconds.
 const PAGE: usize = 256;
 
-/// A place in the order in which shards are reported.
-type Position = (ShardKey, DriveId);
-
 /// Takes turns through a node's shards. Every size is repeated, so neither a lost heartbeat nor a
 /// new leader needs special handling.
 #[derive(Default)]
 pub(super) struct SizeReporter {
-    last: Option<Position>,
+    /// The shards that this turn has yet to report.
+    left: Vec<(ShardKey, DriveId)>,
 }
 
 impl SizeReporter {
     /// The sizes for the next heartbeat: those of all unsealed shards, and a page of the others.
     pub(super) fn next(&mut self, context: &Context) -> Vec<ShardHeartbeat> {
-        let view = context.view();
-        let (mut sizes, mut sealed) = (Vec::new(), Vec::new());
-        for (drive, engine) in context.engines() {
-            for shard in engine.shards() {
-                let ShardKey { volume, member } = shard.key;
-                let intent = view.moves.intent(volume, member);
-                let partial = intent.is_some_and(|one| one.to == drive && one.stage == Stage::Make);
-                // A log that lacks fragments would understate what its rebuild needs.
-                let unsure = partial || shard.damaged > 0 || shard.doubtful;
-                if unsure || context.claims.is_others(drive, shard.key) {
-                    continue;
-                }
-                let size = ShardHeartbeat::live_size(volume, member, live_bytes(&shard));
-                match view.volumes.contains_key(&volume) {
-                    true => sizes.push(size),
-                    false => sealed.push(((shard.key, drive), size)),
-                }
-            }
-        }
-        sizes.extend(self.page(sealed));
-        sizes
+        let (view, engines) = (context.view(), context.engines());
+        let mut shards = self.page(|| {
+            let all = engines.iter().flat_map(|(drive, engine)| {
+                engine.shards().into_iter().map(|one| (one.key, *drive))
+            });
+            all.collect()
+        });
+        shards.retain(|(key, _)| !view.volumes.contains_key(&key.volume));
+        shards.extend((context.shards_in_view().iter()).map(|(key, _, drive)| (*key, *drive)));
+        let size = |(key, drive): (ShardKey, DriveId)| {
+            let (shard, ShardKey { volume, member }) =
+                (engines.get(&drive)?.shard_stats(key)?, key);
+            let intent = view.moves.intent(volume, member);
+            let partial = intent.is_some_and(|one| one.to == drive && one.stage == Stage::Make);
+            // A log that lacks fragments would understate what its rebuild needs.
+            let unsure = partial || shard.damaged > 0 || shard.doubtful;
+            (!unsure && !context.claims.is_others(drive, key))
+                .then(|| ShardHeartbeat::live_size(volume, member, live_bytes(&shard)))
+        };
+        shards.into_iter().filter_map(size).collect()
     }
 
-    /// The entries that follow the last page, wrapping around.
-    fn page<T>(&mut self, mut entries: Vec<(Position, T)>) -> Vec<T> {
-        if entries.len() > PAGE {
-            let turn = |(at, _): &(Position, T)| (Some(*at) <= self.last, *at);
-            entries.select_nth_unstable_by_key(PAGE - 1, turn);
-            entries.truncate(PAGE);
-            self.last = entries.last().map(|(at, _)| *at);
+    /// The next shards of this turn. Only a new turn lists `all`.
+    fn page(&mut self, all: impl FnOnce() -> Vec<(ShardKey, DriveId)>) -> Vec<(ShardKey, DriveId)> {
+        if self.left.is_empty() {
+            self.left = all();
         }
-        entries.into_iter().map(|(_, entry)| entry).collect()
+        self.left.split_off(self.left.len().saturating_sub(PAGE))
     }
 }
 
@@ -77,17 +71,20 @@ mod tests {
         let entry = |number: u64| {
             let (volume, member) = (VolumeId::new(number * 7919 % 10_007), 0);
             let drive = DriveId::new(u128::from(number % 24));
-            ((ShardKey { volume, member }, drive), number)
+            (ShardKey { volume, member }, drive)
         };
         let mut reporter = SizeReporter::default();
         for _ in 0..2 {
-            let mut reported = BTreeSet::new();
+            let (mut reported, mut lists) = (BTreeSet::new(), 0);
             for _ in 0..40 {
-                let page = reporter.page((0..10_000).map(entry).collect());
-                assert_eq!(page.len(), PAGE);
+                let page = reporter.page(|| {
+                    lists += 1;
+                    (0..10_000).map(entry).collect()
+                });
+                assert_eq!(page.len(), PAGE.min(10_000 - reported.len()));
                 reported.extend(page);
             }
-            assert_eq!(reported.len(), 10_000);
+            assert_eq!((reported.len(), lists), (10_000, 1));
         }
     }
 }

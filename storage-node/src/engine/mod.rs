@@ -371,14 +371,15 @@ impl Engine {
 
     /// All shards that have a log.
     pub fn shards(&self) -> Vec<ShardStats> {
-        let shards: Vec<_> = lock(&self.shards)
-            .iter()
-            .map(|(k, s)| (*k, Arc::clone(s)))
-            .collect();
-        shards
-            .into_iter()
-            .filter_map(|(key, shard)| stats(key, &shard.log()))
+        let shards = lock(&self.shards);
+        let all = shards.iter();
+        all.filter_map(|(key, shard)| stats(*key, &lock(&shard.log)))
             .collect()
+    }
+
+    /// Returns the number of shards, without visiting them.
+    pub(crate) fn shard_count(&self) -> usize {
+        lock(&self.shards).len()
     }
 
     /// Returns a shard's statistics, if it has a log.

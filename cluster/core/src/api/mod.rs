@@ -316,6 +316,11 @@ pub trait MetadataClient: Send + Sync + 'static {
     ) -> Result<Vec<BlobId>> {
         Ok(Vec::new())
     }
+
+    /// Returns the volumes for which [`Self::dead`] may return blobs of a partition.
+    async fn dead_volumes(&self, _partition: PartitionId) -> Result<pending::DueVolumes> {
+        Ok(pending::DueVolumes::Any)
+    }
 }
 
 /// Implements [`MetadataClient::upload`] with the requests of level 1.

@@ -21,7 +21,7 @@ use crate::api::heartbeat::{DriveReport, GatewayHeartbeat, Heartbeat, HeartbeatR
 use crate::api::key::{ObjectKey, RowPrefix};
 use crate::api::level::Level;
 use crate::api::loading::Loading;
-use crate::api::pending::{DueGarbage, PendingAnswer, PendingCall};
+use crate::api::pending::{DueGarbage, DueVolumes, PendingAnswer, PendingCall};
 use crate::api::qos::{Allotments, DemandReport};
 use crate::api::query::{
     BlobAt, FetchedObject, GroupStatus, ListPage, ListQuery, PartsPage, PartsQuery, StoredParts,
@@ -523,5 +523,14 @@ impl<T: Transport> MetadataClient for Client<T> {
         };
         let answer = self.perform(&call, &mut self.effort()).await?;
         expect!(&call, answer, Answer::Dead)
+    }
+
+    async fn dead_volumes(&self, partition: PartitionId) -> Result<DueVolumes> {
+        let (call, mut effort) = (Call::DeadVolumes { partition }, self.effort());
+        if self.level(call.since(), &mut effort).await? < call.since() {
+            return Ok(DueVolumes::Any);
+        }
+        let answer = self.perform(&call, &mut effort).await?;
+        expect!(&call, answer, Answer::DeadVolumes)
     }
 }

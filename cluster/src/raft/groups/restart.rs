@@ -11,7 +11,7 @@ use crate::env;
 impl Group {
     /// The error that stopped the replica; `None` while it runs or after a requested shutdown.
     pub(crate) fn failure(&self) -> Option<String> {
-        match self.metrics().running_state {
+        match self.with_metrics(|state| state.running_state.clone()) {
             Ok(()) | Err(Fatal::Stopped) => None,
             Err(error) => Some(crate::server::read::report(&error)),
         }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use enfilade_core::testing::{eventually, pace, until};
 use enfilade_placement::{
-    BucketId, ClusterId, EnclosureId, Epoch, Incarnation, IntentId, PartitionId,
+    BucketId, ClusterId, EnclosureId, Epoch, Incarnation, IntentId, PartitionId, RequestId,
 };
 use openraft::entry::RaftEntry;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
@@ -16,6 +16,7 @@ use openraft::{BasicNode, EntryPayload};
 use tempfile::TempDir;
 
 use super::{Group, Groups, Parts};
+use crate::api::command::{GroupTime, PartitionCommand, PartitionEnvelope};
 use crate::api::encoding::encode;
 use crate::api::key::RowPrefix;
 use crate::api::root::Partition;
@@ -268,4 +269,42 @@ async fn a_replica_whose_snapshot_cannot_be_installed_begins_empty_and_stops_no_
         assert!(!groups.get(ROOT).unwrap().is_young());
         groups.shutdown().await;
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_keeps_its_log_for_a_learner_however_long_it_takes_while_there_is_room() {
+    let (process, id) = (Process::new(), PartitionId::new(1));
+    process.create(id);
+    let groups = process.open().await;
+    let group = groups.hold(id).await.unwrap();
+    group.begin("127.0.0.1:1").await.unwrap();
+    until("the replica leads", async || group.leads()).await;
+    group.linearize().await.unwrap();
+    let learner = group
+        .raft
+        .add_learner(3, BasicNode::new("127.0.0.1:1"), false);
+    learner.await.unwrap();
+    let settings = RaftSettings {
+        snapshot_entries: 2,
+        keep_entries: 1,
+        ..RaftSettings::default()
+    };
+    for number in 0..20 * super::KEPT_FOR_OTHERS {
+        let tick = PartitionEnvelope {
+            request: RequestId::new(number.into()),
+            deadline: GroupTime(u64::MAX),
+            epoch: Epoch::FIRST,
+            command: PartitionCommand::Tick { elapsed_ms: 1 },
+        };
+        group.propose(encode(&tick).into()).await.unwrap();
+        group.bound_log(&settings, true).await;
+    }
+    tokio::time::sleep(Duration::from_secs(10)).await;
+    assert_eq!(group.metrics().snapshot, None);
+    group.bound_log(&settings, false).await;
+    until("the log is cut", async || {
+        group.metrics().snapshot.is_some()
+    })
+    .await;
+    groups.shutdown().await;
 }

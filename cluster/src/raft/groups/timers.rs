@@ -53,8 +53,12 @@ impl Groups {
 }
 
 impl Group {
-    /// Whether the trigger was queued immediately. A leader with a full queue uses its own ticks.
+    /// Whether the trigger was queued immediately, or nobody listens. A leader with a full queue
+    /// uses its own ticks.
     fn send_heartbeat(&self) -> bool {
+        if self.with_metrics(|state| state.membership_config.nodes().count()) == 1 {
+            return true;
+        }
         let trigger = self.raft.trigger();
         // Otherwise tokio's cooperative budget would run out after a few groups.
         let sent = tokio::task::unconstrained(trigger.heartbeat()).now_or_never();

@@ -44,6 +44,8 @@ use crate::rows::Rows;
 
 /// Maximum interval between the ticks of an idle group.
 const TICK_MAX: Duration = Duration::from_secs(60);
+/// The pause between two updates of the groups' gauges, for each group that this process leads.
+const GAUGES_PAUSE: Duration = Duration::from_millis(25);
 /// Commit timeout for one command of the loop.
 const PROPOSE_MAX: Duration = Duration::from_secs(3);
 
@@ -79,6 +81,8 @@ pub(super) struct ControlLoop {
     volumes: VolumeController,
     moves: MoveScheduler,
     volumes_at: Duration,
+    /// When the gauges of the groups are due.
+    gauges_at: Duration,
     met: SilenceTracker,
     /// When this process last resumed from a pause, during which it could hear no heartbeat.
     resumed: Option<Duration>,
@@ -129,7 +133,11 @@ pub(super) async fn run(service: MetadataService, state: Arc<Mutex<ControlLoop>>
         if now.saturating_sub(slept) > period + OVERSLEEP_MAX {
             control.resumed = Some(now);
         }
-        service.gauge();
+        if now >= control.gauges_at {
+            service.gauge();
+            let groups = u32::try_from(control.leads.len()).unwrap_or(u32::MAX);
+            control.gauges_at = now + GAUGES_PAUSE * groups;
+        }
         service.0.exports.sweep(service.0.env.clock.now());
         if let Err(error) = service.0.groups.open_born().await {
             tracing::error!(%error, "failed to open a new partition; will retry");
@@ -204,7 +212,8 @@ impl ControlLoop {
             }
             return false;
         }
-        let (term, now) = (group.metrics().current_term, service.0.env.clock.now());
+        let term = group.with_metrics(|state| state.current_term);
+        let now = service.0.env.clock.now();
         if self
             .leads
             .get(&group.id)

@@ -33,7 +33,7 @@ struct EmptyShard {
 pub(crate) async fn tell(context: Arc<Context>) {
     let mut empty = BTreeMap::new();
     while context
-        .pause(context.node.host().settings.garbage_interval)
+        .pause_pass(context.node.host().settings.garbage_interval)
         .await
     {
         context.unless_stopped(tell_all(&context, &mut empty)).await;

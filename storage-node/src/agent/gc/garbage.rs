@@ -44,6 +44,9 @@ async fn collect_once(context: &Context, round: usize) {
         return;
     }
     let due = due(context, round).await;
+    if due.is_empty() && !round.is_multiple_of(context.stretch() as usize) {
+        return;
+    }
     let all = (!due.is_empty()).then(|| shards(context));
     for (partition, volumes) in due {
         let shards = all.iter().flatten().copied();

@@ -44,7 +44,7 @@ struct DriveCheck {
 pub(crate) async fn look(context: Arc<Context>) {
     let mut drives = BTreeMap::new();
     while context
-        .pause(context.node.host().settings.presence_interval)
+        .pause_pass(context.node.host().settings.presence_interval)
         .await
     {
         context
