@@ -155,7 +155,8 @@ impl Session {
         let error = match result {
             Some(Ok(value)) => return Ok(value),
             Some(Err(error)) => error,
-            None => return Err(self.allowance.overdue()),
+            // A parser waits for nothing but its parent, so it was stopped or starved of CPU.
+            None => return Err(Failure::unavailable(self.allowance.overdue())),
         };
         let Some(process) = &mut self.process else {
             return Err(Failure::unavailable(error));

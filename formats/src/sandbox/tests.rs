@@ -132,6 +132,24 @@ async fn an_overdue_program_is_killed_with_its_children() {
     assert!(failure.to_string().contains("took more than"), "{failure}");
 }
 
+#[tokio::test]
+async fn a_parser_that_gets_no_cpu_time_does_not_blame_the_file() {
+    let sandbox = Sandbox::in_process(Limits::extraction());
+    let (ours, mut theirs) = UnixStream::pair().unwrap();
+    let mut command = std::process::Command::new("sleep");
+    command.arg("1000");
+    let process = Process::start(command, sandbox.slot().await.unwrap()).await;
+    let ready = wire::frame(&Message::Ready).unwrap();
+    theirs.write_all(&ready).unwrap();
+    let allowance = sandbox.limits.allowance(0);
+    let session = Session::open(ours, process.ok(), allowance, 0, Work::Extract);
+    let mut session = session.await.unwrap();
+    tokio::time::pause();
+    let failure = session.step(&Offline).await.err().unwrap();
+    assert!(failure.is_transient(), "{failure}");
+    assert!(failure.to_string().contains("took more than"), "{failure}");
+}
+
 #[test]
 fn a_range_file_reads_like_a_cursor() {
     let bytes: Vec<u8> = (0..1_500_000u32).map(|n| (n % 251) as u8).collect();
