@@ -172,3 +172,29 @@ async fn a_cluster_is_restored_from_the_changes_on_its_backup_tier() {
     assert!(get(&cluster.client(), BUCKET, "only-here").await == body(1));
     cluster.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn changes_leave_a_drive_that_is_drained() {
+    let mut cluster = Cluster::start(&[&SMALL[..5], &["2"]].concat()).await;
+    until_saved(&cluster).await;
+    let drives = cluster.admin(&["drive", "list"]).await.unwrap();
+    let mut drives = drives.as_array().unwrap().iter();
+    let drive = drives.find(|drive| drive["enclosure"] == 1 && drive["slot"] == 0);
+    let id = drive.unwrap()["id"].as_str().unwrap();
+    cluster.admin(&["drive", "drain", id]).await.unwrap();
+    until_saved(&cluster).await;
+    let client = cluster.client();
+    client
+        .create_bucket()
+        .bucket("later-bucket")
+        .send()
+        .await
+        .unwrap();
+    put(&client, "later-bucket", "later-key", &body(0)).await;
+    let drives = cluster.data().join("enclosures/1/drives");
+    let saved =
+        |slot: &str, text: &[u8]| holds(&drives.join(slot).join("meta-backups/changes"), text);
+    eventually(|| async { saved("1", b"later-bucket") && saved("1", b"later-key") }).await;
+    assert!(!saved("0", b"later-bucket") && !saved("0", b"later-key"));
+    cluster.stop().await;
+}

@@ -86,7 +86,8 @@ impl Workers {
         Ok(records.then_some(view))
     }
 
-    /// The engines of the drives that work. They keep the paths of their folders valid.
+    /// The engines of the drives that work, and that are not drained unless all are. They keep the
+    /// paths of their folders valid.
     fn engines(&self, view: &RootView) -> Vec<Arc<Engine>> {
         let mut engines = self.node.engines();
         engines.retain(|engine| {
@@ -94,6 +95,10 @@ impl Workers {
             engine.failure().is_none()
                 && matches!(state, Some(DriveState::Healthy | DriveState::Full))
         });
+        let leaving = view.moves.leaving(&view.topology);
+        if engines.iter().any(|one| !leaving.contains(&one.id())) {
+            engines.retain(|one| !leaving.contains(&one.id()));
+        }
         engines.sort_by_key(|engine| engine.id());
         engines
     }

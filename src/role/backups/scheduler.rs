@@ -262,7 +262,9 @@ impl Worker {
             let drive = view.topology.drives.get(&store.engine.id());
             drive.is_some_and(|drive| drive.state == DriveState::Healthy)
         };
-        let store = stores.iter().filter(healthy).max_by_key(|one| one.space());
+        let leaving = view.moves.leaving(&view.topology);
+        let merit = |store: &&Store| (!leaving.contains(&store.engine.id()), store.space());
+        let store = stores.iter().filter(healthy).max_by_key(merit);
         let store = store.context("the enclosure serves no healthy drive")?;
         let drive = store.engine.id();
         let retention = Retention {
