@@ -16,6 +16,7 @@ use bytes::Bytes;
 use enfilade_placement::liveness::{Change, Observations, judge};
 use enfilade_placement::{EnclosureId, EnclosureState, PartitionId, RequestId};
 
+use futures::future::join_all;
 use tokio::sync::Mutex;
 use tokio::task::JoinHandle;
 
@@ -162,11 +163,10 @@ pub(super) async fn run(service: MetadataService, state: Arc<Mutex<ControlLoop>>
         }
         let held = |id: &PartitionId| service.0.groups.get(*id).is_some();
         control.leads.retain(|id, _| held(id));
-        for group in service.0.groups.all() {
-            if !control.lead(&service, &group) {
-                continue;
-            }
-            control.tell_time(&service, &group).await;
+        let mut led = service.0.groups.all();
+        led.retain(|group| control.lead(&service, group));
+        control.tell_times(&service, &led).await;
+        for group in led {
             if view
                 .as_ref()
                 .is_some_and(|view| service.has_work(&group, view))
@@ -302,15 +302,27 @@ impl ControlLoop {
         self.clearing = Some(clearing);
     }
 
+    /// Ticks the groups together, so that a round waits for one commit however many there are.
+    async fn tell_times(&mut self, service: &MetadataService, groups: &[Arc<Group>]) {
+        let groups = BTreeMap::from_iter(groups.iter().map(|group| (group.id, group)));
+        let is_short = self.short_of_space;
+        let ticks = (self.leads.iter_mut()).filter_map(|(id, lead)| {
+            Some(Self::tell_time(service, groups.get(id)?, lead, is_short))
+        });
+        join_all(Vec::from_iter(ticks)).await;
+    }
+
     /// Proposes the monotonic time elapsed since the last tick (PROTOCOLS 3).
-    async fn tell_time(&mut self, service: &MetadataService, group: &Group) {
-        let Some(lead) = self.leads.get_mut(&group.id) else {
-            return;
-        };
+    async fn tell_time(
+        service: &MetadataService,
+        group: &Group,
+        lead: &mut Leadership,
+        is_short: bool,
+    ) {
         let now = service.0.env.clock.now();
         let applied = *group.applied().borrow();
         let period = service.0.settings.keeper.tick;
-        let frees_space = self.short_of_space && now.saturating_sub(lead.told) >= period;
+        let frees_space = is_short && now.saturating_sub(lead.told) >= period;
         if !frees_space && !lead.is_due(now, applied, period) {
             return;
         }
