@@ -231,7 +231,7 @@ def load(one: Cluster, objects: int) -> None:
     one.split(range(10_000, objects, 10_000))
     with ThreadPoolExecutor() as pool:
         volumes = pool.submit(one.fill_volumes, objects // 200, objects, 40_000, 72)
-        one.send("PUT", (number * 7919 % objects for number in range(objects)), 16)
+        one.send("PUT", range(objects), 16)
         volumes.result()
 
 

@@ -117,7 +117,11 @@ fn data_reasons(status: &model::Status) -> Vec<String> {
             "range of fragments is",
             "ranges of fragments are",
         );
-        reasons.push(format!("{subject} missing or corrupt"));
+        let state = match status.recovery.kept_seconds {
+            Some(_) => "not yet compared since the restore, or missing or corrupt",
+            None => "missing or corrupt",
+        };
+        reasons.push(format!("{subject} {state}"));
     }
     let unclear = status.drives.samples.unclear;
     if unclear > 0 {
