@@ -299,12 +299,12 @@ pub(super) fn end(state: &mut State<'_, '_>, without: &[DriveId]) -> Result<Root
     let mut silent = rows.iter().map(|(_, row)| row).filter(waits);
     if let Some(first) = silent.next() {
         let (count, id) = (1 + silent.count(), first.drive.id);
-        let remedy = match without.is_empty() {
+        let next = match without.is_empty() {
             true => "skip those that are gone for good with `enfilade meta restore finish --force`",
             false => "stop their nodes and run `enfilade enclosure out ID`",
         };
         let text = format!(
-            "{count} drives have not reported their shards, such as {id}: wait for them, or {remedy}"
+            "{count} drives have not reported their shards, such as {id}: wait for them, or {next}"
         );
         return Err(RootRefusal::Unfit(text).into());
     }
