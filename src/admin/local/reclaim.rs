@@ -13,14 +13,23 @@ use enfilade_core::api::MetadataClient;
 use enfilade_core::api::pending::{DueGarbage, DueVolumes};
 use enfilade_core::api::reads::Retention;
 use enfilade_core::api::root::RootView;
-use enfilade_placement::{BlobId, DriveId, VolumeId};
+use enfilade_placement::{BlobId, DriveId, PartitionId, VolumeId};
 use enfilade_storage_node::engine::{Engine, ShardKey};
+use futures::StreamExt as _;
+use tokio::time::Instant;
 
 /// The time that one report spends on measuring.
 const BUDGET: Duration = Duration::from_millis(700);
 
+/// A measurement asks every partition, so each further one adds to the pause before the next.
+const PARTITION_PAUSE: Duration = Duration::from_millis(250);
+const PAUSE_MAX: Duration = Duration::from_secs(60);
+
 /// The volumes that one report measures without a reason, to find shards that have moved away.
 const OTHERS_MAX: usize = 256;
+
+/// Partitions that are asked at once.
+const AT_ONCE: usize = 16;
 
 /// Deleted blobs that are counted for each volume and partition.
 const BLOBS_MAX: usize = 10_000;
@@ -37,6 +46,8 @@ pub(super) struct Reclaimable {
     cursor: Option<VolumeId>,
     /// The volume that was measured last without a reason.
     other: Option<VolumeId>,
+    /// When the next measurement is due.
+    due: Option<Instant>,
 }
 
 #[derive(Clone, Copy)]
@@ -66,6 +77,11 @@ impl Reclaimable {
         view: &RootView,
         engines: impl Iterator<Item = &'a Arc<Engine>>,
     ) {
+        if self.due.is_some_and(|due| Instant::now() < due) {
+            return;
+        }
+        let others = u32::try_from(view.partitions.len().saturating_sub(1)).unwrap_or(u32::MAX);
+        self.due = Some(Instant::now() + PAUSE_MAX.min(PARTITION_PAUSE * others));
         let of_engine = |engine: &'a Arc<Engine>| {
             let shards = engine.shards().into_iter().filter(|one| one.live > 0);
             shards.map(move |shard| (shard.key, engine))
@@ -81,11 +97,14 @@ impl Reclaimable {
         let mut volumes = Vec::from_iter(shards.iter().map(|(key, _)| key.volume));
         volumes.dedup();
         let measure = async {
-            let mut garbage = Vec::new();
-            for partition in view.partitions.keys() {
-                let volumes = metadata.dead_volumes(*partition).await;
-                garbage.push((*partition, volumes.unwrap_or(DueVolumes::Any)));
-            }
+            let ask = |id: PartitionId| async move {
+                (
+                    id,
+                    metadata.dead_volumes(id).await.unwrap_or(DueVolumes::Any),
+                )
+            };
+            let asked = futures::stream::iter(Vec::from_iter(view.partitions.keys().copied()));
+            let mut garbage: DueGarbage = asked.map(ask).buffered(AT_ONCE).collect().await;
             garbage.retain(|(_, volumes)| !volumes.is_empty());
             let turn = self.turn(view, &garbage, volumes);
             let retention = metadata
@@ -229,8 +248,6 @@ async fn bytes_of(
 
 #[cfg(test)]
 mod tests {
-    use enfilade_placement::PartitionId;
-
     use super::*;
 
     #[test]

@@ -31,6 +31,9 @@ const START_DELAY: Duration = Duration::from_secs(2);
 /// The time between two scans of the drives, unless the interval is shorter.
 const SCAN_PERIOD: Duration = Duration::from_secs(5);
 
+/// A scan visits the saved changes of each partition, so scans are rarer beyond this many.
+const PARTITIONS_PER_SCAN: usize = 50;
+
 /// The delay after a failure doubles from [`SCAN_PERIOD`] up to this.
 const RETRY_MAX: Duration = Duration::from_secs(600);
 
@@ -156,9 +159,11 @@ impl Worker {
                 // The runtime is shutting down.
                 Err(Err(_)) => break,
             };
+            let partitions = self.view.borrow().partitions.len();
+            let scans = partitions.div_ceil(PARTITIONS_PER_SCAN).clamp(1, 6) as u32;
             tokio::select! {
                 () = stop.cancelled() => break,
-                () = clock.sleep(pause) => pause = period.min(SCAN_PERIOD),
+                () = clock.sleep(pause) => pause = period.min(SCAN_PERIOD * scans),
                 _ = requests.changed() => {}
             }
         }

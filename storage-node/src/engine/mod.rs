@@ -11,6 +11,7 @@ mod files;
 mod group;
 mod health;
 pub(crate) mod index;
+mod listing;
 mod log;
 pub(crate) mod metrics;
 mod open;
@@ -28,7 +29,7 @@ mod unmarked;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 
 use enfilade_core::descriptors::Reservation;
@@ -194,6 +195,9 @@ pub struct Engine {
     waits: health::hang::Waits,
     recent: read::HeaderCache,
     shards: Mutex<BTreeMap<ShardKey, Arc<Shard>>>,
+    /// Counts the changes of all shards' logs, and their removals.
+    changes: Arc<AtomicU64>,
+    listing: Mutex<Option<Arc<listing::Listing>>>,
     /// Shards without a log that may have had one.
     suspects: health::missing_logs::Suspects,
     /// Shards whose logs are being compacted, with the unlogged changes since the copy began.
@@ -224,7 +228,10 @@ pub struct Engine {
 
 /// The in-memory state of a shard.
 pub(crate) struct Shard {
+    /// Changed only through [`Shard::edit`].
     log: Mutex<Log>,
+    /// The counter of the engine.
+    changes: Arc<AtomicU64>,
     /// Freed ranges to punch once a later record proves that they are synced.
     unpunched: Mutex<Vec<FreedRange>>,
     /// Whether the shard has had known corruption since the drive was opened. It is set before the
@@ -235,9 +242,10 @@ pub(crate) struct Shard {
 }
 
 impl Shard {
-    fn new(log: Log) -> Arc<Self> {
+    fn new(log: Log, changes: &Arc<AtomicU64>) -> Arc<Self> {
         Arc::new(Self {
             log: Mutex::new(log),
+            changes: Arc::clone(changes),
             unpunched: Mutex::default(),
             spoilt: AtomicBool::new(false),
             unmarked: Mutex::default(),
@@ -250,7 +258,14 @@ impl Shard {
     }
 
     fn publish(&self, log: Log) {
-        *lock(&self.log) = log;
+        *self.edit() = log;
+    }
+
+    /// Locks the log for a change. A listing that sees the new count waits for the lock.
+    fn edit(&self) -> MutexGuard<'_, Log> {
+        let log = lock(&self.log);
+        self.changes.fetch_add(1, Ordering::SeqCst);
+        log
     }
 }
 
@@ -362,19 +377,14 @@ impl Engine {
         if !creates {
             return shards.get(&key).cloned();
         }
-        Some(Arc::clone(
-            shards
-                .entry(key)
-                .or_insert_with(|| Shard::new(Log::default())),
-        ))
+        Some(Arc::clone(shards.entry(key).or_insert_with(|| {
+            Shard::new(Log::default(), &self.changes)
+        })))
     }
 
     /// All shards that have a log.
     pub fn shards(&self) -> Vec<ShardStats> {
-        let shards = lock(&self.shards);
-        let all = shards.iter();
-        all.filter_map(|(key, shard)| stats(*key, &lock(&shard.log)))
-            .collect()
+        self.listing().shards.clone()
     }
 
     /// Returns the number of shards, without visiting them.
@@ -446,7 +456,7 @@ impl Engine {
                 }
             }
         }
-        lock(&shard.log).row.punched += punched;
+        shard.edit().row.punched += punched;
     }
 
     /// Removes a shard's log and rows, durably; on the committer's thread.
@@ -456,6 +466,7 @@ impl Engine {
         // rows is merely reindexed and dropped again later.
         self.told(self.rows().clear(key).and_then(|()| self.index.flush()))?;
         lock(&self.shards).remove(&key);
+        self.changes.fetch_add(1, Ordering::SeqCst);
         lock(&self.suspects.shards).remove(&key);
         self.files.forget(key);
         // Truncate first, or an open reader would keep the space allocated. An empty file does not
@@ -492,7 +503,7 @@ impl Engine {
         let Some(shard) = self.shard(key, false) else {
             return Ok(true);
         };
-        let mut log = lock(&shard.log);
+        let mut log = shard.edit();
         if log.row.damaged > 0 && Damage::of(&log.row) != damage {
             return Ok(false);
         }

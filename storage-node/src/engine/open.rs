@@ -95,6 +95,7 @@ impl Engine {
         drive.sync_folder(SHARDS)?;
         let rows = Rows(index.as_ref());
         let base = rows.clock()?;
+        let changes = Arc::default();
         let (mut shards, mut recovered) = (BTreeMap::new(), Report::default());
         for name in drive.list(SHARDS)? {
             if ShardKey::is_successor(&name) {
@@ -111,7 +112,7 @@ impl Engine {
             if let Some((log, report)) = opened {
                 recovered.add(&report);
                 let bad = rows.all_bad(key.log(log.row.incarnation), 1)?;
-                let shard = Shard::new(log);
+                let shard = Shard::new(log, &changes);
                 shard.spoilt.store(!bad.is_empty(), Ordering::Release);
                 shards.insert(key, shard);
             }
@@ -128,7 +129,7 @@ impl Engine {
                 let epoch = known.epoch.max(known.fence);
                 let new = log.key.log(host.env.random.next_u64());
                 let (log, _) = begin_anew(drive.as_ref(), &rows, (id, new), epoch, base)?;
-                shards.insert(new.key, Shard::new(log));
+                shards.insert(new.key, Shard::new(log, &changes));
             }
             // Otherwise the rows were left by a crash during compaction or a discarded successor.
             tracing::info!(drive = %id, ?log, "removing index rows of an obsolete shard log");
@@ -137,7 +138,7 @@ impl Engine {
         Self::assemble(
             host,
             (drive, id, capacity),
-            index,
+            (index, changes),
             (shards, recovered, base),
         )
     }
@@ -145,7 +146,7 @@ impl Engine {
     fn assemble(
         host: &Host,
         (drive, id, capacity): (Arc<dyn Drive>, DriveId, Option<u64>),
-        index: Arc<dyn Index>,
+        (index, changes): (Arc<dyn Index>, Arc<AtomicU64>),
         (shards, recovered, base): (BTreeMap<ShardKey, Arc<Shard>>, Report, u64),
     ) -> Result<Arc<Self>, EngineOpenError> {
         let committer = host.committers.of(drive.file_system());
@@ -166,6 +167,8 @@ impl Engine {
             files: Files::new(settings.open_logs),
             _descriptors: Reservation::new(FIXED_FILES, cached_files),
             shards: Mutex::new(shards),
+            changes,
+            listing: Mutex::default(),
             suspects: Suspects::default(),
             compacting: Mutex::default(),
             unlogged: Unlogged::default(),

@@ -92,12 +92,8 @@ impl Engine {
     }
 
     pub(super) fn measure(&self, device: Space) -> SpaceUsage {
-        let (mut ours, mut dead) = (0u64, 0u64);
-        for shard in lock(&self.shards).values() {
-            let log = lock(&shard.log);
-            ours += log.tail.saturating_sub(log.row.punched);
-            dead += log.row.dead.saturating_sub(log.row.punched);
-        }
+        let listing = self.listing();
+        let (ours, dead) = (listing.logs, listing.dead);
         let capacity = self.capacity.unwrap_or(u64::MAX).min(device.total);
         let taken = ours.saturating_add(self.backup_bytes());
         let free = match self.capacity {

@@ -233,7 +233,7 @@ impl Engine {
             let Some(shard) = engine.shard(key, false) else {
                 return Ok(());
             };
-            let mut log = lock(&shard.log);
+            let mut log = shard.edit();
             if !log.row.doubtful {
                 return Ok(());
             }
