@@ -198,3 +198,36 @@ async fn changes_leave_a_drive_that_is_drained() {
     assert!(!saved("0", b"later-bucket") && !saved("0", b"later-key"));
     cluster.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restore_loads_the_changes_on_a_drive_that_is_served_late() {
+    let mut cluster = Cluster::start(&[&SMALL[..5], &["2"]].concat()).await;
+    let client = cluster.client();
+    client.create_bucket().bucket(BUCKET).send().await.unwrap();
+    put(&client, BUCKET, "late-key", &body(0)).await;
+    until_saved(&cluster).await;
+    cluster.kill_all().await;
+    begin_restore(&cluster, &["--latest"]).await;
+    let data = cluster.data();
+    let places = (0..8).map(|n| {
+        let drive = data.join(format!("enclosures/{}/drives/{}", n / 2 + 1, n % 2));
+        (drive, data.with_file_name(format!("away-{n}")))
+    });
+    let has_chain = |drive: &Path| drive.join("meta-backups/changes/1/1").exists();
+    let late = Vec::from_iter(places.filter(|(drive, _)| has_chain(drive)));
+    assert!(!late.is_empty());
+    for (drive, away) in &late {
+        std::fs::rename(drive, away).unwrap();
+    }
+    cluster.up().await;
+    let refusal = cluster
+        .admin(&["meta", "restore", "finish", "--force"])
+        .await;
+    assert!(refusal.is_err(), "{refusal:?}");
+    for (drive, away) in &late {
+        std::fs::rename(away, drive).unwrap();
+    }
+    eventually(|| async { cluster.admin(&["meta", "restore", "finish"]).await.is_ok() }).await;
+    assert!(get(&cluster.client(), BUCKET, "late-key").await == body(0));
+    cluster.stop().await;
+}

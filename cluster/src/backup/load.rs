@@ -15,6 +15,7 @@ use super::restore::{into_store, unfit};
 use super::{BackupError, GroupFile, MANIFEST, RestoreSummary, Target, manifest, path_of, verify};
 use crate::api::MetadataClient as _;
 use crate::api::encoding::encode;
+use crate::api::error::MetadataError;
 use crate::api::root::{Partition, RootCommand, RootView};
 use crate::client::in_process;
 use crate::env;
@@ -280,8 +281,13 @@ async fn blocking<T: Send + 'static>(
 /// partitions that the root group gives it. `drives` are the folders of backups on its drives.
 ///
 /// # Errors
-/// When the root group does not respond, or a file or the device fails. It can be repeated.
-pub async fn load(service: &MetadataService, drives: Vec<PathBuf>) -> Result<(), BackupError> {
+/// When the root group does not respond, a file or the device fails, or the node `has_other_drives`
+/// before the partitions are assigned. It can be repeated.
+pub async fn load(
+    service: &MetadataService,
+    drives: Vec<PathBuf>,
+    has_other_drives: &(dyn Fn() -> bool + Sync),
+) -> Result<(), BackupError> {
     let (client, own) = (in_process::client(service), service.replica());
     let view = async || {
         let view = client.watch_shared(0, Duration::ZERO).await;
@@ -304,6 +310,10 @@ pub async fn load(service: &MetadataService, drives: Vec<PathBuf>) -> Result<(),
     let offers = Vec::from_iter(sources.iter().map(|(offer, _)| offer.clone()));
     let mut chunks = offers.chunks(OFFERS);
     while known.partitions.is_empty() {
+        if has_other_drives() {
+            let cause = MetadataError::Unavailable("the drives have changed".to_owned());
+            return Err(BackupError::Service(cause));
+        }
         let offers = chunks.next().unwrap_or_default().to_vec();
         let (request, complete) = (service.env().random.next_u128(), offers.is_empty());
         let command = RootCommand::OfferPartitions {

@@ -33,6 +33,9 @@ const TIER_PERIOD: Duration = Duration::from_secs(15);
 /// The pause after a failure to load partitions.
 const RETRY: Duration = Duration::from_secs(2);
 
+/// A restore waits this long for drives that are being opened.
+const OPENING_MAX: Duration = Duration::from_secs(600);
+
 /// Chains may use space that objects may not: a full cluster still accepts deletes and small
 /// objects, and needs new bases after a restore, a split or the loss of a drive.
 const FILL_PERCENT: u64 = 98;
@@ -251,11 +254,20 @@ fn chain_drive(engine: &Engine) -> Option<ChainDrive> {
 pub(crate) fn start_loader(service: &MetadataService, nodes: Vec<Arc<StorageNode>>) -> Loader {
     let service = service.clone();
     Loader(tokio::spawn(async move {
-        let mut logged = String::new();
+        let (mut logged, clock) = (String::new(), &service.env().clock);
+        // Without a drive's chains, the restore could choose older states.
+        let end = clock.now() + OPENING_MAX;
+        while clock.now() < end && nodes.iter().any(|node| node.is_opening()) {
+            clock.sleep(RETRY).await;
+        }
         loop {
             let engines = Vec::from_iter(nodes.iter().flat_map(|node| node.engines()));
             let folders = engines.iter().filter_map(|engine| engine.backup_folder());
-            match backup::load(&service, folders.collect()).await {
+            let has_others = || {
+                let is_new = |new: Arc<Engine>| engines.iter().all(|old| old.id() != new.id());
+                nodes.iter().flat_map(|node| node.engines()).any(is_new)
+            };
+            match backup::load(&service, folders.collect(), &has_others).await {
                 Ok(()) => return,
                 Err(backup::BackupError::Service(_)) => {}
                 Err(error) => {
@@ -267,7 +279,7 @@ pub(crate) fn start_loader(service: &MetadataService, nodes: Vec<Arc<StorageNode
                 }
             }
             drop(engines);
-            service.env().clock.sleep(RETRY).await;
+            clock.sleep(RETRY).await;
         }
     }))
 }

@@ -52,6 +52,8 @@ pub struct StorageNode {
     volumes: Volumes,
     /// The nodes whose probes have arrived since [`Self::take_probes`].
     probed_by: Mutex<BTreeSet<EnclosureId>>,
+    /// The drives that the node has started without, because they take long to open.
+    pub(crate) opening: Mutex<BTreeSet<DriveId>>,
 }
 
 #[derive(Clone)]
@@ -86,6 +88,7 @@ impl StorageNode {
             drives: RwLock::default(),
             volumes,
             probed_by: Mutex::default(),
+            opening: Mutex::default(),
         })
     }
 
@@ -123,6 +126,11 @@ impl StorageNode {
     pub fn withdraw(&self, drive: DriveId) -> Option<Arc<Engine>> {
         let mut drives = self.drives.write();
         drives.remove(&drive).map(|served| served.engine)
+    }
+
+    /// Whether a drive is still reading its logs, or hangs while it is opened.
+    pub fn is_opening(&self) -> bool {
+        !self.opening.lock().is_empty()
     }
 
     /// The engines of all served drives.

@@ -94,7 +94,7 @@ impl Drives {
         }
         let loads = cluster.services().map(async |(id, service)| {
             until("a node has loaded", async || {
-                load(service, vec![self.backups(id)]).await
+                load(service, vec![self.backups(id)], &|| false).await
             })
             .await;
         });

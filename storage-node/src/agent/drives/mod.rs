@@ -132,6 +132,7 @@ impl DriveWorker {
             let reason = "the drive hangs, or is still reading its logs".to_owned();
             tracing::error!(drive = %id, reason, "cannot serve a drive yet");
             context.set_lost(id, DriveState::Failing, reason, false);
+            context.node.opening.lock().insert(id);
             self.mark_tried();
             std::future::pending().await
         };
@@ -160,6 +161,12 @@ pub(super) async fn keep(context: Arc<Context>, worker: Arc<DriveWorker>) {
             () = context.stop.cancelled() => return,
             attached = worker.attach(&context) => attached,
         };
+        if !attached
+            .as_ref()
+            .is_err_and(|error| error.state().is_none())
+        {
+            context.node.opening.lock().remove(&spec.id);
+        }
         let settings = &context.node.host().settings;
         let pause = match attached {
             Ok((engine, generation)) => {
