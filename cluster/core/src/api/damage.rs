@@ -21,12 +21,15 @@ pub async fn rows_of(metadata: &dyn MetadataClient, volumes: &[&Volume]) -> Resu
     let drives: BTreeSet<DriveId> = members.map(|(_, drive)| drive).collect();
     let before = ids.first().and_then(|first| first.get().checked_sub(1));
     let mut after = before.map(|before| (VolumeId::new(before), u8::MAX));
+    // A page goes on past these volumes, and after a restore every shard has a row.
+    let shards: usize = volumes.iter().map(|volume| volume.members.len()).sum();
+    let limit = u32::try_from(shards + 1).map_or(PAGE, |rows| rows.min(PAGE));
     let mut found = Vec::new();
     loop {
         let query = LedgerQuery {
             drives: drives.iter().copied().collect(),
             after,
-            limit: PAGE,
+            limit,
         };
         let rows = metadata.ledger_of(query).await?;
         let last = rows.last().map(|row| (row.volume, row.member));
