@@ -218,6 +218,22 @@ fn folder_of_changes(folder: &Path) -> Option<&Path> {
     above.find(|above| Chain::find(above, 0).iter().any(is_within))
 }
 
+/// Refuses a folder of saved changes in the place of a full backup.
+fn check_kind(from: Saved<'_>) -> Result<()> {
+    if let Saved::Full(folder) | Saved::Spread(folder) = from
+        && !folder.join(MANIFEST).exists()
+        && let Some(above) = folder_of_changes(folder)
+    {
+        bail!(
+            "cannot restore from {}: it holds saved changes, not a full backup; restore them with \
+             --latest {}",
+            folder.display(),
+            above.display()
+        );
+    }
+    Ok(())
+}
+
 /// Builds the metadata of a new incarnation, with a single replica, in its staging folder. The
 /// incarnation is the Unix time in seconds, so that separate restores do not collide, and exceeds
 /// every known one. Also returns the Unix time of the restored state, in milliseconds.
@@ -230,17 +246,7 @@ pub(crate) fn make(
     known: Incarnation,
     (meta, enclosure, address): (&Path, EnclosureId, String),
 ) -> Result<(Restored, u64)> {
-    if let Saved::Full(folder) | Saved::Spread(folder) = from
-        && !folder.join(MANIFEST).exists()
-        && let Some(above) = folder_of_changes(folder)
-    {
-        bail!(
-            "cannot restore from {}: it holds saved changes, not a full backup; restore them with \
-             --latest {}",
-            folder.display(),
-            above.display()
-        );
-    }
+    check_kind(from)?;
     let (folder, root) = match from {
         Saved::Full(folder) => (folder, None),
         Saved::Spread(folder) => (folder, Some(SavedRoot::of_backup(folder)?)),
