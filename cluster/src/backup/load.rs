@@ -1,6 +1,7 @@
 //! A restore in which the nodes load the partitions, so that none has to hold them all
 //! (PROTOCOLS 9). The root state is restored offline, on one node.
 
+use std::cmp::Reverse;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -38,6 +39,9 @@ const PAGE_BYTES: usize = 1 << 20;
 
 /// The pause before a node asks again whether the partitions are assigned.
 const POLL: Duration = Duration::from_millis(500);
+
+/// A partition whose last point is this much older than the root state has lost changes.
+const LAG_MAX_MS: u64 = 45_000;
 
 /// Where the rows of a group come from.
 #[derive(Debug, Clone)]
@@ -271,6 +275,26 @@ fn sources(
     Ok(states.into_iter().map(source).collect())
 }
 
+/// Logs which partitions this node has, and which of them end well before the root state.
+fn report(sources: &[(Offer, Rows)], root_ms: u64) {
+    let mut sources = Vec::from_iter(sources);
+    sources.sort_by_key(|(offer, _)| (offer.partition, Reverse(offer.saved_ms)));
+    sources.dedup_by_key(|(offer, _)| offer.partition);
+    let partitions = Vec::from_iter(sources.iter().map(|(offer, _)| offer.partition.get()));
+    tracing::info!(?partitions, "found saved partitions to restore");
+    for (offer, rows) in sources {
+        let lag_ms = root_ms.saturating_sub(offer.saved_ms);
+        if let (Rows::Changes(state), true) = (rows, lag_ms > LAG_MAX_MS) {
+            tracing::warn!(
+                partition = %offer.partition,
+                folder = %state.chain.folder.display(),
+                seconds = lag_ms / 1000,
+                "saved changes end early; the rest is lost unless another node has it"
+            );
+        }
+    }
+}
+
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, BackupError> + Send + 'static,
 ) -> Result<T, BackupError> {
@@ -308,6 +332,7 @@ pub async fn load(
     let (node, saved) = (service.clone(), loading.incarnation);
     let sources = blocking(move || sources(&node, &loading, &drives)).await?;
     let offers = Vec::from_iter(sources.iter().map(|(offer, _)| offer.clone()));
+    report(&sources, known.recovery.map_or(0, |one| one.backup_ms));
     let mut chunks = offers.chunks(OFFERS);
     while known.partitions.is_empty() {
         if has_other_drives() {

@@ -83,6 +83,10 @@ pub struct Recorder {
     tails: Mutex<BTreeMap<PartitionId, Tail>>,
     /// The drive and index of each group's newest base.
     bases: Mutex<BTreeMap<PartitionId, (DriveId, u64)>>,
+    /// The index of each group's base, and its age, when its chain was last read back.
+    verified: Mutex<BTreeMap<PartitionId, (u64, Duration)>>,
+    /// The drive of each damaged chain, and the index after which its log must start again.
+    damaged: Mutex<BTreeMap<PartitionId, (DriveId, u64)>>,
     /// Since when each chain that is not continued has been known.
     unused: Mutex<BTreeMap<PathBuf, Duration>>,
 }
@@ -95,6 +99,8 @@ impl Recorder {
             enclosure,
             tails: Mutex::default(),
             bases: Mutex::default(),
+            verified: Mutex::default(),
+            damaged: Mutex::default(),
             unused: Mutex::default(),
         }
     }
@@ -107,6 +113,13 @@ impl Recorder {
     /// The index of the newest base that the log continues.
     fn base_of(&self, group: PartitionId, tail: &Tail) -> Option<u64> {
         let (drive, index) = *self.bases.lock().get(&group)?;
+        let is_intact = self.damage(group, tail).is_none();
+        (is_intact && drive == tail.drive && index >= tail.start).then_some(index)
+    }
+
+    /// The index up to which a chain is useless, unless its log has started again since.
+    fn damage(&self, group: PartitionId, tail: &Tail) -> Option<u64> {
+        let (drive, index) = *self.damaged.lock().get(&group)?;
         (drive == tail.drive && index >= tail.start).then_some(index)
     }
 
@@ -256,8 +269,9 @@ impl Recorder {
             *bytes >= LOG_FILE_BYTES || (is_whole && base > Some(*index))
         });
         // A log from the first entry lets the child of a split take its rows from its parent.
-        if (is_new && group.id == PartitionId::ROOT) || !append(&chain, group, point, tail, is_new)?
-        {
+        let starts = (is_new && group.id == PartitionId::ROOT)
+            || (self.damage(group.id, tail)).is_some_and(|index| point.place.index > index);
+        if starts || !append(&chain, group, point, tail, is_new)? {
             (tail.start, tail.file) = (point.place.index, None);
             tail.last = point.place.clone();
             append(&chain, group, point, tail, true)?;
@@ -280,6 +294,7 @@ impl Recorder {
             {
                 let _ = fs::remove_dir_all(&chain.folder);
                 self.bases.lock().remove(&group.id);
+                self.damaged.lock().remove(&group.id);
                 return None;
             }
             let start = files.iter().rfind(|(_, kind)| *kind == Kind::Start);

@@ -13,7 +13,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use enfilade_core::api::document::{DocumentEdit, DocumentKey, Documents};
 use enfilade_core::api::root::RootView;
-use enfilade_core::env::{self, Env};
+use enfilade_core::env;
 use enfilade_gateway::remotes::{self, Remote};
 use enfilade_placement::DriveId;
 use enfilade_remote::TierStore;
@@ -57,14 +57,58 @@ pub struct Source {
     pub files: BTreeMap<String, u64>,
 }
 
-/// The number and the total length of the pieces of each file.
-type Uploaded = BTreeMap<String, (u64, u64)>;
+/// The objects of a file.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+struct Pieces {
+    /// The number and the total length of those from the first up to any gap.
+    count: u64,
+    bytes: u64,
+    /// The numbers of those after a gap, which no restore reads.
+    strays: Vec<u64>,
+}
+
+impl Pieces {
+    fn of(lengths: BTreeMap<u64, u64>) -> Self {
+        let mut pieces = Self::default();
+        for (number, length) in lengths {
+            match number == pieces.count {
+                true => (pieces.count, pieces.bytes) = (number + 1, pieces.bytes + length),
+                false => pieces.strays.push(number),
+            }
+        }
+        pieces
+    }
+
+    /// Makes all pieces strays.
+    fn discard(&mut self) {
+        self.strays.splice(..0, 0..self.count);
+        (self.count, self.bytes) = (0, 0);
+    }
+
+    /// Deletes the last piece first, so that an interruption leaves no new gap.
+    async fn delete_strays(&mut self, store: &TierStore, object: &str) -> Result<()> {
+        while let Some(piece) = self.strays.pop() {
+            store.delete(&format!("{object}/{piece}")).await?;
+        }
+        Ok(())
+    }
+
+    async fn delete(mut self, store: &TierStore, object: &str) -> Result<()> {
+        self.discard();
+        self.delete_strays(store, object).await
+    }
+}
+
+/// The pieces of each file.
+type Uploaded = BTreeMap<String, Pieces>;
 
 /// The state of the uploads. After an error it must be replaced.
 #[derive(Default)]
 pub struct Mirror {
     tier: Option<(Remote, TierStore)>,
     drives: BTreeMap<DriveId, Uploaded>,
+    /// When the objects of each drive were listed.
+    listed: BTreeMap<DriveId, Duration>,
     /// Since when each drive has been out of service.
     gone: BTreeMap<DriveId, Option<Duration>>,
 }
@@ -99,6 +143,36 @@ impl Mirror {
         Ok(true)
     }
 
+    /// Lists the drive that was listed least recently, if that was `period` ago, so that the pieces
+    /// which the tier has lost are uploaded again.
+    ///
+    /// # Errors
+    /// When the tier fails.
+    pub async fn check(&mut self, view: &RootView, now: Duration, period: Duration) -> Result<()> {
+        for drive in self.drives.keys() {
+            self.listed.entry(*drive).or_insert(now);
+        }
+        let oldest = self.listed.iter_mut().min_by_key(|(_, at)| **at);
+        let due = oldest.filter(|(_, at)| now.saturating_sub(**at) >= period);
+        let (Some((drive, at)), Some((_, store))) = (due, &self.tier) else {
+            return Ok(());
+        };
+        let mut found = list(store, &prefix(view, *drive)).await?;
+        for (file, known) in self.drives.entry(*drive).or_default() {
+            let mut found = found.remove(file).unwrap_or_default();
+            if found != *known {
+                tracing::warn!(%drive, file, "the backup tier has lost saved changes");
+                // A piece of another length shifts all later ones.
+                if found.count >= known.count {
+                    found.discard();
+                }
+                *known = found;
+            }
+        }
+        *at = now;
+        Ok(())
+    }
+
     /// Uploads what is new, and then deletes what the drives no longer have. With `sweeps`, also
     /// the objects of drives that are gone. Returns false if there is more to upload.
     ///
@@ -108,7 +182,7 @@ impl Mirror {
         &mut self,
         view: &RootView,
         sources: Vec<Source>,
-        sweeps: bool,
+        (sweeps, now): (bool, Duration),
     ) -> Result<bool> {
         let Some((remote, store)) = &self.tier else {
             return Ok(true);
@@ -119,7 +193,7 @@ impl Mirror {
             "tier {} was claimed by {owner}",
             remote.name
         );
-        let prefix = |drive: DriveId| format!("metadata/{}/{drive}", view.cluster);
+        let prefix = |drive| prefix(view, drive);
         let mut is_done = true;
         for source in &sources {
             let prefix = prefix(source.drive);
@@ -135,57 +209,68 @@ impl Mirror {
         }
         for source in sources.iter().filter(|_| is_done) {
             let uploaded = self.drives.entry(source.drive).or_default();
-            for (name, (pieces, _)) in uploaded.clone() {
+            for (name, pieces) in uploaded.clone() {
                 if !source.files.contains_key(&name) {
-                    delete(store, &format!("{}/{name}", prefix(source.drive)), pieces).await?;
+                    pieces
+                        .delete(store, &format!("{}/{name}", prefix(source.drive)))
+                        .await?;
                     uploaded.remove(&name);
                 }
             }
         }
-        let now = Env::real().clock.now();
         for drive in view.topology.drives.keys().filter(|_| sweeps) {
             self.gone.entry(*drive).or_default();
         }
-        for (drive, since) in self.gone.clone() {
-            let is_served = view
-                .topology
-                .drives
-                .get(&drive)
-                .is_some_and(|one| one.state.is_served());
-            let since = (!is_served).then(|| since.unwrap_or(now));
-            self.gone.insert(drive, since);
-            if is_done && since.is_some_and(|since| now.saturating_sub(since) >= GONE_KEPT) {
-                for (name, (pieces, _)) in list(store, &prefix(drive)).await? {
-                    delete(store, &format!("{}/{name}", prefix(drive)), pieces).await?;
-                }
-                self.gone.remove(&drive);
-            }
+        if is_done {
+            sweep(store, view, &mut self.gone, now).await?;
         }
         Ok(is_done)
     }
 }
 
+/// Notes which of some drives are out of service, and deletes the objects of those that stay so.
+async fn sweep(
+    store: &TierStore,
+    view: &RootView,
+    gone: &mut BTreeMap<DriveId, Option<Duration>>,
+    now: Duration,
+) -> Result<()> {
+    for (drive, since) in gone.clone() {
+        let known = view.topology.drives.get(&drive);
+        let is_served = known.is_some_and(|one| one.state.is_served());
+        let since = (!is_served).then(|| since.unwrap_or(now));
+        gone.insert(drive, since);
+        if since.is_some_and(|since| now.saturating_sub(since) >= GONE_KEPT) {
+            let prefix = prefix(view, drive);
+            for (name, pieces) in list(store, &prefix).await? {
+                pieces.delete(store, &format!("{prefix}/{name}")).await?;
+            }
+            gone.remove(&drive);
+        }
+    }
+    Ok(())
+}
+
+fn prefix(view: &RootView, drive: DriveId) -> String {
+    format!("metadata/{}/{drive}", view.cluster)
+}
+
 async fn list(store: &TierStore, prefix: &str) -> Result<Uploaded> {
-    let (mut listing, mut uploaded) = (store.list(prefix, None), Uploaded::new());
+    let (mut listing, mut files) = (store.list(prefix, None), BTreeMap::new());
     while let Some(object) = listing.try_next().await? {
         let name = object
             .name
             .strip_prefix(prefix)
             .and_then(|name| name.strip_prefix('/'));
-        if let Some((file, _)) = name.and_then(|name| name.rsplit_once('/')) {
-            let (pieces, bytes) = uploaded.entry(file.to_owned()).or_default();
-            (*pieces, *bytes) = (*pieces + 1, *bytes + object.len);
+        if let Some((file, number)) = name.and_then(|name| name.rsplit_once('/'))
+            && let Ok(number) = number.parse()
+        {
+            let lengths: &mut BTreeMap<u64, u64> = files.entry(file.to_owned()).or_default();
+            lengths.insert(number, object.len);
         }
     }
-    Ok(uploaded)
-}
-
-/// Deletes the last piece first, so that an interruption leaves no gap.
-async fn delete(store: &TierStore, object: &str, pieces: u64) -> Result<()> {
-    for piece in (0..pieces).rev() {
-        store.delete(&format!("{object}/{piece}")).await?;
-    }
-    Ok(())
+    let pieces = |(file, lengths)| (file, Pieces::of(lengths));
+    Ok(files.into_iter().map(pieces).collect())
 }
 
 /// Uploads the next pieces of a file. Returns whether that was all.
@@ -193,15 +278,19 @@ async fn send(
     store: &TierStore,
     object: &str,
     (path, length): (PathBuf, u64),
-    sent: &mut (u64, u64),
+    sent: &mut Pieces,
 ) -> Result<bool> {
     // Another file had this name.
-    if sent.1 > length {
-        delete(store, object, sent.0).await?;
-        *sent = (0, 0);
+    if sent.bytes > length {
+        sent.discard();
     }
+    sent.delete_strays(store, object).await?;
     for _ in 0..ROUND_PIECES {
-        let (path, at, bytes) = (path.clone(), sent.1, (length - sent.1).min(PIECE_BYTES));
+        let (path, at, bytes) = (
+            path.clone(),
+            sent.bytes,
+            (length - sent.bytes).min(PIECE_BYTES),
+        );
         if bytes == 0 {
             break;
         }
@@ -217,9 +306,52 @@ async fn send(
             piece => piece.with_context(|| format!("cannot read the file of {object}"))?,
         };
         store
-            .put(&format!("{object}/{}", sent.0), vec![piece.into()])
+            .put(&format!("{object}/{}", sent.count), vec![piece.into()])
             .await?;
-        *sent = (sent.0 + 1, at + bytes);
+        (sent.count, sent.bytes) = (sent.count + 1, at + bytes);
     }
-    Ok(sent.1 == length)
+    Ok(sent.bytes == length)
+}
+
+#[cfg(test)]
+mod tests {
+    use enfilade_remote::{Credentials, Location};
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_gap_is_filled_and_the_objects_of_a_lost_drive_stay_for_a_week() {
+        let folder = tempfile::tempdir().unwrap();
+        let location = Location::Folder(folder.path().to_owned());
+        let store = TierStore::open(&location.into(), &Credentials::None).unwrap();
+        let (view, drive) = (RootView::default(), DriveId::new(1));
+        let (prefix, file) = (prefix(&view, drive), folder.path().join("file"));
+        std::fs::write(&file, "abcdefghijkl").unwrap();
+        let (object, mut sent) = (format!("{prefix}/log-1"), Pieces::default());
+        let upload = async |length, sent: &mut Pieces| {
+            assert!(
+                send(&store, &object, (file.clone(), length), sent)
+                    .await
+                    .unwrap()
+            );
+        };
+        let listed = async || list(&store, &prefix).await.unwrap().remove("log-1");
+        for length in 1..12 {
+            upload(length, &mut sent).await;
+        }
+        assert_eq!(listed().await, Some(sent));
+        let second = format!("{object}/1");
+        store.delete(&second).await.unwrap();
+        upload(12, &mut listed().await.unwrap()).await;
+        assert_eq!(store.get_bytes(&second, 99).await.unwrap(), "bcdefghijkl");
+        assert_eq!(listed().await, Some(Pieces::of([(0, 1), (1, 11)].into())));
+
+        let mut gone = BTreeMap::from([(drive, None)]);
+        for halves in 4..7 {
+            assert!(listed().await.is_some());
+            let now = GONE_KEPT / 2 * halves;
+            sweep(&store, &view, &mut gone, now).await.unwrap();
+        }
+        assert_eq!(listed().await, None);
+    }
 }

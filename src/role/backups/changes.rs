@@ -207,6 +207,9 @@ impl Workers {
                 if !mirror.open(&self.admin, &view).await? {
                     return Ok(true);
                 }
+                let interval = self.config.interval.0.unwrap_or(Duration::MAX);
+                let now = self.env.clock.now();
+                mirror.check(&view, now, interval).await?;
                 let (this, known, recorder) =
                     (self.clone(), Arc::clone(&view), Arc::clone(&recorder));
                 let _engines = self.engines(&view);
@@ -219,7 +222,7 @@ impl Workers {
                     Ok(Vec::from_iter(drives.iter().map(source)))
                 });
                 let sweeps = self.uploads(&view, PartitionId::ROOT);
-                mirror.upload(&view, sources.await?, sweeps).await
+                mirror.upload(&view, sources.await?, (sweeps, now)).await
             };
             let Some(result) = self.stop.run_until_cancelled(round).await else {
                 return;

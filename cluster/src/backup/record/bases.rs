@@ -9,7 +9,7 @@ use std::time::Duration;
 use enfilade_core::backup::changes::{Chain, Frame, Kind, Place};
 use enfilade_placement::PartitionId;
 
-use super::{ChainDrive, Recorder, Tail, no_space};
+use super::{ChainDrive, Recorder, Tail, last_place, no_space};
 use crate::api::root::RootView;
 use crate::backup::BackupError;
 use crate::backup::file::Writer;
@@ -20,7 +20,11 @@ use crate::raft::store::RowRange;
 /// A shorter log is not worth a new base.
 const LOG_BYTES_MIN: u64 = 256 << 10;
 
-/// A base is replaced at this age, because nothing reads it to find decay.
+/// A chain is read back every interval up to this size, and proportionally less often beyond it.
+/// That is 2 MB/s for the 320 GB of a full node.
+const VERIFIED_BYTES: u64 = 256 << 20;
+
+/// A base is replaced at this age, because nothing reads its copy on a tier to find decay.
 const BASE_AGE_MAX: Duration = Duration::from_secs(30 * 86_400);
 
 /// The least history that a chain keeps: the groups of a restore must meet at one time.
@@ -41,7 +45,7 @@ impl Recorder {
     /// files. Returns early when `goes_on` returns false.
     ///
     /// # Errors
-    /// When a base cannot be written. The others are.
+    /// When a base cannot be written, or a chain is damaged. The others are kept up.
     pub fn save_bases(
         &self,
         (drives, view): (&[ChainDrive], &RootView),
@@ -108,6 +112,9 @@ impl Recorder {
         let (chain, size) = (self.chain(drive, group.id), |path| {
             fs::metadata(path).map_or(0, |one| one.len())
         });
+        if self.damage(group.id, tail).is_some() {
+            return Ok(());
+        }
         let (files, mut space) = (chain.files(), drive.space);
         let newest = files
             .iter()
@@ -119,7 +126,10 @@ impl Recorder {
             let log: u64 = later.map(|file| size(chain.path(*file))).sum();
             let has_grown = log > LOG_BYTES_MIN.max(size(chain.path(base)) / 2);
             if age < BASE_AGE_MAX && !(has_grown && (age >= policy.interval || drive.is_tight)) {
-                return Ok(());
+                let factor = (log + size(chain.path(base))).div_ceil(VERIFIED_BYTES);
+                let period =
+                    (policy.interval).saturating_mul(factor.try_into().unwrap_or(u32::MAX));
+                return self.verify(&chain, tail, (base.0, age), period, goes_on);
             }
             // On a full drive too: only a new base lets the log be removed.
             space = space.max(log);
@@ -130,6 +140,39 @@ impl Recorder {
             self.bases.lock().insert(group.id, (drive.id, index));
         }
         Ok(())
+    }
+
+    /// Reads a base and the log after it, once a period. A damaged chain starts again.
+    fn verify(
+        &self,
+        chain: &Chain,
+        tail: &Tail,
+        (base, age): (u64, Duration),
+        period: Duration,
+        goes_on: &dyn Fn() -> bool,
+    ) -> Result<(), BackupError> {
+        let last = self.verified.lock().get(&chain.group).copied();
+        let last = last.filter(|(index, _)| *index == base).unwrap_or_default();
+        if age.abs_diff(last.1) < period || base > tail.last.index {
+            return Ok(());
+        }
+        let broken = || BackupError::Damaged {
+            path: chain.folder.clone(),
+            reason: "the log ends too early".to_owned(),
+        };
+        let read = chain.read_base(base, &mut |_, _| goes_on().then_some(()).ok_or_else(broken));
+        if !goes_on() {
+            return Ok(());
+        }
+        self.verified.lock().insert(chain.group, (base, age));
+        let read = read.and_then(|_| {
+            let end = last_place(chain, base).filter(|end| end.index >= tail.last.index);
+            end.map(drop).ok_or_else(broken)
+        });
+        if read.is_err() {
+            (self.damaged.lock()).insert(chain.group, (tail.drive, tail.last.index));
+        }
+        read
     }
 
     /// Writes a base, reads it back and names it. `None` if it was abandoned.

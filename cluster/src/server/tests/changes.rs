@@ -13,19 +13,24 @@ use super::backup::{bytes, key, write_all};
 use super::harness::{Cluster, bucket, get};
 use super::replicas::view;
 use super::splits::split;
-use crate::backup::{BasePolicy, ChainDrive, Recorder, SavedRoot, load, write};
+use crate::backup::{BackupError, BasePolicy, ChainDrive, Recorder, SavedRoot, load, write};
 use crate::env::Env;
 
 /// A drive for each replica, and its recorder.
 struct Drives {
     folder: TempDir,
     recorders: Vec<(u32, Arc<Recorder>)>,
+    interval: Duration,
 }
 
 impl Drives {
     fn of(cluster: &Cluster) -> Self {
         let (folder, recorders) = (TempDir::new().unwrap(), Vec::new());
-        let mut drives = Self { folder, recorders };
+        let mut drives = Self {
+            folder,
+            recorders,
+            interval: Duration::from_secs(3600),
+        };
         drives.restart(cluster);
         drives
     }
@@ -46,6 +51,10 @@ impl Drives {
 
     /// One round on every node, with new bases where they are missing if `bases` is set.
     async fn save(&self, cluster: &Cluster, bases: bool) -> bool {
+        self.try_save(cluster, bases).await.unwrap()
+    }
+
+    async fn try_save(&self, cluster: &Cluster, bases: bool) -> Result<bool, BackupError> {
         let (mut is_whole, view) = (true, view(&cluster.client()).await);
         for (id, recorder) in self.recorders.clone() {
             let drives = [ChainDrive {
@@ -54,23 +63,21 @@ impl Drives {
                 space: u64::MAX,
                 is_tight: false,
             }];
-            let (view, interval) = (view.clone(), Duration::from_secs(3600));
+            let (view, interval) = (view.clone(), self.interval);
             let round = move || {
                 if bases {
-                    recorder.save_changes(&drives).unwrap();
+                    recorder.save_changes(&drives)?;
                     let policy = BasePolicy {
                         interval,
                         history: interval,
                     };
-                    recorder
-                        .save_bases((&drives, &view), (policy, true), &|| true)
-                        .unwrap();
+                    recorder.save_bases((&drives, &view), (policy, true), &|| true)?;
                 }
-                recorder.save_changes(&drives).unwrap()
+                recorder.save_changes(&drives)
             };
-            is_whole &= tokio::task::spawn_blocking(round).await.unwrap();
+            is_whole &= tokio::task::spawn_blocking(round).await.unwrap()?;
         }
-        is_whole
+        Ok(is_whole)
     }
 
     fn newest(&self, cluster: &Cluster, until_ms: u64) -> SavedRoot {
@@ -186,6 +193,44 @@ async fn a_restore_stops_at_the_given_time_and_at_a_torn_end() {
         has_first(&cluster, bucket, 10).await;
         let recovery = view(&cluster.client()).await.recovery.unwrap();
         assert!(recovery.backup_ms <= time, "the loss is not reported");
+        cluster.stop().await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_chain_with_a_damaged_or_missing_file_starts_again() {
+    for (kind, removes) in [
+        (Kind::Base, false),
+        (Kind::Start, false),
+        (Kind::Start, true),
+    ] {
+        let (mut cluster, bucket) = start(1).await;
+        let (mut drives, client) = (Drives::of(&cluster), cluster.client());
+        drives.interval = Duration::ZERO;
+        write_all(&client, bucket, 0..10).await;
+        until("all is saved", async || drives.save(&cluster, true).await).await;
+        write_all(&client, bucket, 10..20).await;
+        assert!(drives.save(&cluster, true).await, "intact chains stay");
+        let mut chains = Chain::find(&drives.backups(1), 0).into_iter();
+        let chain = chains.find(|one| one.group != PartitionId::ROOT).unwrap();
+        let is_hit = |file: &(u64, Kind)| (file.1 == Kind::Base) == (kind == Kind::Base);
+        for file in chain.files().into_iter().filter(is_hit) {
+            let mut bytes = std::fs::read(chain.path(file)).unwrap();
+            let middle = bytes.len() / 2;
+            bytes[middle] ^= 1;
+            match removes {
+                true => std::fs::remove_file(chain.path(file)).unwrap(),
+                false => std::fs::write(chain.path(file), bytes).unwrap(),
+            }
+        }
+        assert!(drives.try_save(&cluster, true).await.is_err(), "{kind:?}");
+        write_all(&client, bucket, 20..30).await;
+        assert!(!drives.save(&cluster, false).await || removes, "{kind:?}");
+        until("all is saved", async || drives.save(&cluster, true).await).await;
+        drives.save(&cluster, false).await;
+        let root = drives.newest(&cluster, u64::MAX);
+        drives.restore(&mut cluster, root).await;
+        has_first(&cluster, bucket, 30).await;
         cluster.stop().await;
     }
 }
