@@ -262,8 +262,13 @@ async fn disown(admin: &Admin, gateway: &Gateway) -> Result<()> {
     }
     let view = gateway.view();
     let record = async {
+        let root = view.refresh().await?;
+        // Level 3 needs the partitions, which a restore may load for hours. Its end does the rest.
+        let level = match root.is_recovering() {
+            true => Level::new(root.level).min(Level::SECOND),
+            false => Level::new(root.level),
+        };
         // Level 1 has no documents, and so no tiers or rules.
-        let level = Level::new(view.refresh().await?.level);
         if level >= Level::SECOND {
             admin.record_copy(level).await?;
             view.refresh().await?;

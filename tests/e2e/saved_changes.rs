@@ -1,6 +1,6 @@
 //! Restores from saved changes.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use enfilade_core::testing::eventually;
@@ -131,9 +131,17 @@ fn holds(folder: &Path, text: &[u8]) -> bool {
     })
 }
 
+/// The first piece of each file below a folder of a tier.
+fn first_pieces(path: &Path) -> Vec<PathBuf> {
+    match std::fs::read_dir(path) {
+        Ok(entries) => Vec::from_iter(entries.flatten().flat_map(|one| first_pieces(&one.path()))),
+        Err(_) => Vec::from_iter(path.ends_with("0").then(|| path.to_owned())),
+    }
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_cluster_is_restored_from_the_changes_on_its_backup_tier() {
-    let mut cluster = Cluster::start(&SMALL).await;
+async fn a_cluster_is_restored_from_its_backup_tier_which_gets_lost_pieces_again() {
+    let mut cluster = Cluster::start(&[&SMALL[..], &["--backup-interval", "10s"]].concat()).await;
     let (client, tier) = (cluster.client(), cluster.data().with_file_name("tier"));
     let (folder, set) = (
         tier.to_str().unwrap(),
@@ -167,6 +175,12 @@ async fn a_cluster_is_restored_from_the_changes_on_its_backup_tier() {
         .await
         .unwrap();
     eventually(|| async { holds(&tier, b"only-here") && holds(&tier, b"last-change") }).await;
+    let lost = first_pieces(&tier.join("metadata"));
+    assert!(lost.len() >= 4, "{lost:?}");
+    for piece in &lost {
+        std::fs::remove_file(piece).unwrap();
+    }
+    eventually(|| async { lost.iter().all(|piece| piece.exists()) }).await;
     cluster.stop().await;
     restore(&mut cluster, &["--latest", folder]).await;
     assert!(get(&cluster.client(), BUCKET, "only-here").await == body(1));
@@ -219,6 +233,8 @@ async fn a_restore_loads_the_changes_on_a_drive_that_is_served_late() {
     for (drive, away) in &late {
         std::fs::rename(drive, away).unwrap();
     }
+    // A copy, as in a rehearsal, must start without its partitions too.
+    std::fs::write(data.join("origin.json"), "unknown").unwrap();
     cluster.up().await;
     let refusal = cluster
         .admin(&["meta", "restore", "finish", "--force"])
@@ -229,5 +245,14 @@ async fn a_restore_loads_the_changes_on_a_drive_that_is_served_late() {
     }
     eventually(|| async { cluster.admin(&["meta", "restore", "finish"]).await.is_ok() }).await;
     assert!(get(&cluster.client(), BUCKET, "late-key").await == body(0));
+    eventually(|| async {
+        (0..2).any(|slot| {
+            holds(
+                &data.join(format!("enclosures/1/drives/{slot}/meta-backups")),
+                b"cluster-copy-skipped",
+            )
+        })
+    })
+    .await;
     cluster.stop().await;
 }

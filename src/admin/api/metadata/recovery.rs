@@ -123,6 +123,14 @@ async fn finish(cluster: Cluster, Json(request): Json<FinishRequest>) -> Reply<R
              meta restore status`",
         ));
     }
+    if Level::new(view.level) >= Level::THIRD {
+        let recorded = cluster.admin.record_copy(Level::THIRD).await;
+        recorded.map_err(|error| {
+            AdminError::unavailable(format!(
+                "cannot finish the restore of a copy: {error}; retry"
+            ))
+        })?;
+    }
     // The root group still waits for the listed drives that are present.
     let without = match request.force {
         true => view.topology.drives.keys().copied().collect(),
