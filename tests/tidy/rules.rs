@@ -233,17 +233,18 @@ pub(crate) fn reason(source: &Source) -> Vec<Finding> {
 }
 
 pub(crate) fn environment(source: &Source) -> Vec<Finding> {
-    if !SIMULATED
+    let is_simulated = SIMULATED
         .iter()
-        .any(|folder| source.path.starts_with(folder))
-    {
-        return Vec::new();
-    }
+        .any(|folder| source.path.starts_with(folder));
     let mut findings = Vec::new();
     for (number, line) in source.production() {
+        if line.contains("Env::real().clock.now()") {
+            let text = "a new clock always reads zero: keep one".to_owned();
+            findings.push(Finding::new(&source.path, number, text));
+        }
         for (call, allowed, instead) in ENVIRONMENT {
             let at_home = allowed.iter().any(|home| source.path.starts_with(home));
-            if line.contains(call) && !at_home {
+            if is_simulated && line.contains(call) && !at_home {
                 let text = format!("`{call}`: use {instead}");
                 findings.push(Finding::new(&source.path, number, text));
             }
@@ -426,6 +427,8 @@ mod tests {
             [] as [usize; 0]
         );
         assert_eq!(lines(environment, "src/main.rs", text), [] as [usize; 0]);
+        let text = "let a = Env::real().clock.now();\n";
+        assert_eq!(lines(environment, "src/main.rs", text), [1]);
     }
 
     #[test]

@@ -194,7 +194,7 @@ async fn read_body(body: Body) -> Result<Bytes, AdminError> {
 }
 
 /// Reveals whether the secret of a known key was right, at the pace that earlier failures allow.
-async fn judge(
+pub(super) async fn judge(
     admin: &Admin,
     parts: &Parts,
     key: Option<&str>,
@@ -202,8 +202,8 @@ async fn judge(
 ) -> Result<(), AdminError> {
     let peer = parts.extensions.get::<Client>().and_then(|it| it.peer);
     let proof = parts.extensions.get().cloned().unwrap_or_default();
-    let clock = Env::real().clock;
-    let paced = admin.throttle.pace(&*clock, &proof, (peer, key), !is_right);
+    let clock = &*admin.clock;
+    let paced = admin.throttle.pace(clock, &proof, (peer, key), !is_right);
     let text = "too many requests from this address have failed authentication; correct their \
                 credentials, and retry";
     let limited = |_| AdminError::new(StatusCode::TOO_MANY_REQUESTS, text);

@@ -7,7 +7,7 @@ use axum::Router;
 use axum::middleware::from_fn_with_state;
 use enfilade_core::api::MetadataClient;
 use enfilade_core::client::documents::DocumentCache;
-use enfilade_core::env::Env;
+use enfilade_core::env::{Clock, Env};
 use enfilade_crypto::Keyring;
 use enfilade_gateway::Gateway;
 use enfilade_gateway::identity::Identities;
@@ -99,6 +99,8 @@ pub struct Admin {
     pub(super) identities: Identities,
     pub(super) replays: ReplayGuard,
     pub(super) throttle: Throttle,
+    /// The clock of `throttle`.
+    pub(super) clock: Arc<dyn Clock>,
     pub(super) sessions: Sessions,
     pub(super) s3_proxy: Proxy,
     /// Queues this process's edits of identities, which would otherwise only conflict and retry.
@@ -144,6 +146,7 @@ impl Admin {
             identities,
             replays: ReplayGuard::new(&Env::real()),
             throttle: Throttle::of_requests(),
+            clock: Env::real().clock,
             sessions: Sessions::new(Env::real()),
             s3_proxy: Proxy::default(),
             identity_edits: tokio::sync::Mutex::default(),

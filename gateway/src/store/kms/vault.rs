@@ -63,6 +63,7 @@ pub(super) struct Vault {
     /// Whether the token has been renewed before.
     is_renewable: AtomicBool,
     faults: Mutex<Faults>,
+    env: Env,
     pub(super) failing: IntGauge,
 }
 
@@ -134,6 +135,7 @@ impl Vault {
             renewal: format!("{}/v1/auth/token/renew-self", address.trim_end_matches('/')),
             is_renewable: AtomicBool::new(false),
             faults: Mutex::default(),
+            env: Env::real(),
             failing: super::metrics::failing(),
         }
     }
@@ -216,7 +218,7 @@ impl Vault {
             Err(cause) => (Err(cause), true),
         };
         if is_fault || outcome.is_ok() {
-            let now = Some(Env::real().clock.now());
+            let now = Some(self.env.clock.now());
             self.note(|faults| faults.request = outcome.as_ref().err().cloned().zip(now));
         }
         outcome.map_err(|cause| failure(name, cause))
@@ -243,7 +245,7 @@ impl Vault {
             faults.renewal = fault.map(|cause| format!("cannot renew the token: {cause}"));
             faults
                 .request
-                .take_if(|(_, at)| Env::real().clock.now() > *at + FAULT_AGE_MAX);
+                .take_if(|(_, at)| self.env.clock.now() > *at + FAULT_AGE_MAX);
         });
         let third = lease
             .filter(|lease| !lease.is_zero())

@@ -381,3 +381,15 @@ async fn a_reused_name_inherits_no_grant() {
         assert_eq!(post(&admin, route, body).await.status, status, "{route}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn failed_authentications_are_forgotten_with_time() {
+    let (admin, (parts, ())) = (super::starting(), http::Request::new(()).into_parts());
+    for is_right in [[false; 30], [true; 30]].concat() {
+        let began = tokio::time::Instant::now();
+        let judged = crate::api::auth::judge(&admin, &parts, Some("key"), is_right).await;
+        assert_eq!(judged.is_ok(), is_right);
+        assert!(began.elapsed().is_zero());
+        tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+    }
+}
