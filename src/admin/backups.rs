@@ -24,6 +24,10 @@ use crate::status::duration;
 /// `status` waits this long for the report of another process.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// Each enclosure has its own schedule. Its backup counts as current until it is an interval and
+/// this much older than the newest.
+const LATENESS_SECONDS: u64 = 60;
+
 /// The latest report of each enclosure of this process.
 static REPORTS: Mutex<BTreeMap<u32, Report>> = Mutex::new(BTreeMap::new());
 
@@ -66,13 +70,13 @@ pub struct Summary {
     pub interval_seconds: Option<u64>,
     /// The age of the newest backup.
     pub age_seconds: Option<u64>,
-    /// The enclosures that take backups and hold one.
+    /// The enclosures that take backups and hold one as recent as the schedule allows.
     pub enclosures: Vec<u32>,
     /// The number of enclosures that take backups.
     pub wanted: usize,
     /// The age of the state that `meta restore --latest` would restore; `null` if there is none.
     pub changes_age_seconds: Option<u64>,
-    /// Whether a replica has failed to save its changes for ten minutes.
+    /// Whether a replica has failed to save its changes for two minutes.
     pub changes_overdue: bool,
     /// Whether the backup tier is more than ten minutes behind.
     pub tier_overdue: bool,
@@ -184,7 +188,12 @@ fn summarize(answers: &[Option<Report>], now: u64) -> Option<Summary> {
     let reports = || answers.iter().flatten();
     reports().next()?;
     let newest = reports().filter_map(|report| report.newest_time).max();
-    let holders = reports().filter(|report| report.newest_time.is_some());
+    let holders = reports().filter(|report| {
+        let lag_max = report.interval_seconds.unwrap_or(u64::MAX);
+        let lag_max = lag_max.saturating_add(LATENESS_SECONDS);
+        let reach = report.newest_time.map(|time| time.saturating_add(lag_max));
+        reach.is_some() && reach >= newest
+    });
     Some(Summary {
         interval_seconds: reports().filter_map(|one| one.interval_seconds).min(),
         age_seconds: newest.map(|time| now.saturating_sub(time)),
@@ -295,6 +304,8 @@ mod tests {
             summarize(&answers, 1000).unwrap().to_string(),
             "newest is 2 min old, on 2 of 3 enclosures; taken every 10 min"
         );
+        let stale = [report(1, Some(219)), report(2, Some(220)), answers[2]];
+        assert_eq!(summarize(&stale, 1000).unwrap().enclosures, [2, 3]);
         assert_eq!(summarize(&answers, 2680).unwrap().warning(), None);
         let warning = summarize(&answers, 2681).unwrap().warning().unwrap();
         assert!(warning.contains("backups are failing"), "{warning}");

@@ -144,6 +144,7 @@ async fn a_merge_moves_the_blobs_of_its_volumes_and_no_others() {
         })
         .await;
     assert_eq!((job.state, job.failed), (JobState::Done, 0), "{job:#?}");
+    assert_eq!((job.objects, job.bytes), (1, PART as u64));
     assert!(volume("old").await.is_disjoint(&volumes));
     assert_eq!(record(&cluster, "old").await.stamp, old.stamp);
     assert_eq!(record(&cluster, "new").await, new);

@@ -117,9 +117,10 @@ fn data_reasons(status: &model::Status) -> Vec<String> {
             "range of fragments is",
             "ranges of fragments are",
         );
-        let state = match status.recovery.kept_seconds {
-            Some(_) => "not yet compared since the restore, or missing or corrupt",
-            None => "missing or corrupt",
+        let recovery = &status.recovery;
+        let state = match recovery.state == "recovering" || recovery.kept_seconds.is_some() {
+            true => "not yet compared since the restore, or missing or corrupt",
+            false => "missing or corrupt",
         };
         reasons.push(format!("{subject} {state}"));
     }

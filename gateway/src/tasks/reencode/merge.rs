@@ -104,8 +104,12 @@ impl Merge {
                 let Some((record, _)) = reload(store, &at, version.object.stamp).await? else {
                     continue;
                 };
+                let len = record.len;
                 match move_out_of(task, &bucket, &at.key, record, &self.0).await {
-                    Ok(moved) => task.progress(|done| done.objects += u64::from(moved)),
+                    Ok(moved) => task.progress(|done| {
+                        done.objects += u64::from(moved);
+                        done.bytes += u64::from(moved) * len;
+                    }),
                     Err(JobError::Interrupted) => return Err(JobError::Interrupted),
                     Err(JobError::Retry(cause) | JobError::Waiting(cause)) => task.skip(cause),
                     Err(JobError::Failed(cause)) => {
