@@ -1,17 +1,22 @@
 //! The entry points through which the simulation runs what `enfilade node` and
-//! `enfilade meta restore` do.
+//! `enfilade meta restore` do, and starts what no request can.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use anyhow::Result;
+use enfilade_core::env::Env;
+use enfilade_gateway::jobs::{self, JobSpec};
 use enfilade_host::settings::NodeConfig;
 use enfilade_host::signals::StopReason;
+use enfilade_placement::VolumeId;
 use enfilade_storage_node::agent::DriveSpec;
 use tokio_util::sync::CancellationToken;
 
 use crate::role::drives::DriveSources;
+use crate::role::identity::Identity;
 use crate::role::process::{self, Stop};
-use crate::role::restore;
+use crate::role::{meta, restore};
 
 impl Stop for CancellationToken {
     async fn requested(&mut self) -> StopReason {
@@ -62,4 +67,19 @@ pub async fn restore(backup: &Path, config: &NodeConfig) -> Result<()> {
     restore::node((restore::Saved::Full(backup), &[]), config, Some(cluster))
         .await
         .map(drop)
+}
+
+/// Starts a merge in the cluster of a process, which would wait for many sparse volumes. Returns
+/// the id of the job.
+///
+/// # Errors
+/// When the root group does not accept the job.
+pub async fn merge(config: &NodeConfig, volumes: BTreeSet<VolumeId>) -> Result<String> {
+    let (token, env) = (config.read_token()?, Env::real());
+    let incarnation = Identity::read(config, &token)?.incarnation;
+    let replicas = config.metadata.iter();
+    let replicas = replicas.map(|replica| (replica.enclosure, replica.address.clone()));
+    let metadata = meta::remote_client(meta::peers(&token, incarnation, replicas)?, env.clone());
+    let job = jobs::submit(metadata.as_ref(), &env, JobSpec::Merge { volumes }).await?;
+    Ok(jobs::submitted_name(job))
 }

@@ -49,6 +49,7 @@ items! {
     Drain 30 [],
     Split 40 [],
     MoveReplica 25 [],
+    Merge 35 [],
     RotateKeys 20 [Encryption],
     RaiseLevel 20 [],
     CancelJob 10 [TierMoves],

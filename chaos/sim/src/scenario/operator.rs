@@ -7,7 +7,7 @@ use anyhow::{Context as _, Result, ensure};
 use chaos_check::history::{Action, Outcome};
 use enfilade_core::api::level::Level;
 use enfilade_core::testing::simulation::NEWEST_LEVEL;
-use enfilade_placement::DriveId;
+use enfilade_placement::{DriveId, VolumeId};
 use rand::seq::SliceRandom as _;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
@@ -23,9 +23,10 @@ use crate::world::{Host, trace};
 
 /// The actions that happen once, and those that the operator repeats.
 const ONCE: [Item; 4] = [Item::Grow, Item::Drain, Item::RaiseLevel, Item::Import];
-const REPEATED: [Item; 7] = [
+const REPEATED: [Item; 8] = [
     Item::Split,
     Item::MoveReplica,
+    Item::Merge,
     Item::RotateKeys,
     Item::Classes,
     Item::TierMoves,
@@ -159,6 +160,7 @@ impl Scenario {
             Item::Import => self.import(admin).await?,
             Item::Split => self.split(admin, bucket).await?,
             Item::MoveReplica => self.move_replica(admin).await?,
+            Item::Merge => self.merge(admin).await?.context("nothing to merge")?,
             Item::RotateKeys => {
                 admin.post("keyring/rotate", json!({})).await?["active"].to_string()
             }
@@ -295,6 +297,21 @@ impl Scenario {
             .post(format_args!("groups/{}/move", group["id"]), request.clone())
             .await?;
         Ok(format!("group {} {request}", group["id"]))
+    }
+
+    /// Starts to merge all sealed volumes, sparse or not. Returns the id of the job, if any.
+    pub(super) async fn merge(&self, admin: Admin) -> Result<Option<String>> {
+        let volumes = admin.list("volumes").await?;
+        let sealed = volumes.iter().filter(|it| it["state"] == "sealed");
+        let sealed =
+            BTreeSet::from_iter(sealed.filter_map(|it| it["id"].as_u64().map(VolumeId::new)));
+        if sealed.is_empty() || self.agenda.borrow().pending.contains(&Item::RaiseLevel) {
+            return Ok(None);
+        }
+        let process = self.world.process(Host(1));
+        Ok(Some(
+            enfilade::simulation::merge(&process.config, sealed).await?,
+        ))
     }
 
     async fn move_objects(&self, admin: Admin, bucket: &str) -> Result<String> {

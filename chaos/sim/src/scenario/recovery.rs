@@ -16,6 +16,7 @@ use tokio::time::sleep;
 
 use super::drills::SCRATCH;
 use super::model::{IMPORTED, PLAIN};
+use super::operator::has_succeeded;
 use super::settle::is_idle;
 use super::setup::{CLASS, create_bucket};
 use super::{ADMIN, DAY, GRACE, SECOND, Scenario, TIERS};
@@ -109,6 +110,13 @@ impl Scenario {
     }
 
     async fn move_everything(&self) -> Result<()> {
+        if self.plan.has(Item::Merge)
+            && let Some(id) = self.within(30, async || self.merge(ADMIN).await).await?
+        {
+            let job = self.await_job(ADMIN, &json!({"id": id})).await?;
+            has_succeeded(&job)?;
+            self.occur(Item::Merge, job);
+        }
         self.run_job(ADMIN, "inline-moves", json!({"bucket": PLAIN, "days": 0}))
             .await?;
         for bucket in self.buckets() {
