@@ -3,6 +3,7 @@
 
     bench-scale.py ENFILADE idle [OBJECTS]  idle CPU, status, saved changes and memory at N and 10 N
     bench-scale.py ENFILADE rebuild         a lost drive, with 6 and 24 drives in an enclosure
+    bench-scale.py ENFILADE fragments       the CPU time to rebuild a small fragment
     bench-scale.py ENFILADE restore         metadata that exceeds each node's capacity, under load
     bench-scale.py ENFILADE merge           sparse volumes, and a backup from before their merge
     bench-scale.py ENFILADE extract         small images per CPU second
@@ -28,13 +29,16 @@ import zlib
 from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
 from typing import Any
+from urllib.request import urlopen
 
 import boto3
 
 ROOT, SECRET, BUCKET = "benchroot", "benchpassword", "bench"
 MIB, CONNECTIONS = 1 << 20, 64
+REBUILT = r"^enfilade_storage_node_rebuilt_fragments_total\S* (\d+)"
 MANY_VOLUMES = "--enclosures 3 --profile 2+1 --limit new_volumes_a_minute=65536"
 
 
@@ -205,6 +209,10 @@ class Cluster:
     def sealed(self) -> int:
         return sum(volume["state"] == "sealed" for volume in self.admin("volume", "list"))
 
+    def is_rebuilt(self, lost: str) -> bool:
+        volumes = self.admin("volume", "list")
+        return all(it and it["drive"] != lost for volume in volumes for it in volume["members"])
+
     def restore(self, *words: str) -> float:
         """Loses all metadata replicas, and returns the time until the cluster accepts writes."""
         self.kill()
@@ -235,8 +243,7 @@ def load(one: Cluster, objects: int) -> None:
         volumes.result()
 
 
-def figures(one: Cluster, objects: int, idle: float) -> list[float]:
-    status = statistics.median(until(lambda: one.admin("status")) for _ in range(15))
+def figures(one: Cluster, objects: int, idle: float, status: float) -> list[float]:
     saved = one.saved_bytes("[ls]*")
     one.send("PUT", range(1, objects, objects // 2000), 16)
     time.sleep(12)
@@ -265,7 +272,9 @@ def idle(program: str, objects: str = "200000") -> None:
         before = [one.cpu() for one in both]
         time.sleep(120)
         shares = [(one.cpu() - cpu) / 120 for one, cpu in zip(both, before, strict=True)]
-        small, large = map(figures, both, sizes, shares)
+        turns = [[until(partial(one.admin, "status")) for one in both] for _ in range(31)]
+        statuses = map(statistics.median, zip(*turns, strict=True))
+        small, large = map(figures, both, sizes, shares, statuses)
     subprocess.check_call([program, "memory", "--drives", "72", "--clients", str(CONNECTIONS)])
     ratios = [after / before for before, after in zip(small, large, strict=True)]
     print("ratios of idle CPU, status and saved bytes:", *(f"{one:.2f}" for one in ratios))
@@ -282,12 +291,7 @@ def rebuild_seconds(program: str, drives: int) -> float:
         lost = listed[len(listed) // 2]["id"]
         plan = one.admin("plan", "fail", "--drive", lost)
         require(one.admin("drive", "fail", lost, "--force"), "drive fail")
-
-        def is_whole() -> bool:
-            sealed = (it for it in one.admin("volume", "list") if it["state"] == "sealed")
-            return all(it and it["drive"] != lost for volume in sealed for it in volume["members"])
-
-        took, mib = until(is_whole), plan["rebuilt_bytes"] / MIB
+        took, mib = until(lambda: one.is_rebuilt(lost)), plan["rebuilt_bytes"] / MIB
         print(f"{drives} drives: {mib:.0f} MiB in {took:.0f} s, predicted {plan['seconds']} s")
         require(1 / 1.5 <= plan["seconds"] / took <= 1.5, "the prediction is off")
         return float(took / mib)
@@ -297,6 +301,20 @@ def rebuild(program: str) -> None:
     ratio = rebuild_seconds(program, 6) / rebuild_seconds(program, 24)
     print(f"24 drives rebuild {ratio:.1f} times as fast as 6")
     require(ratio >= 3, "the rebuild does not scale")
+
+
+def fragments(program: str) -> None:
+    with cluster(program, "--enclosures 6 --drives 2") as one:
+        one.send("PUT", range(40_000), 33 << 10)
+        time.sleep(20)
+        lost = max(one.admin("drive", "list"), key=lambda drive: drive["shards"])["id"]
+        before = one.cpu()
+        require(one.admin("drive", "fail", lost, "--force"), "drive fail")
+        until(lambda: one.is_rebuilt(lost))
+        cpu = one.cpu() - before
+        with urlopen(f"http://{one.run['admin']}/metrics") as response:
+            count = sum(map(int, re.findall(REBUILT, response.read().decode(), re.MULTILINE)))
+        print(f"{count} fragments, each in {cpu / count * 1e6:.0f} µs of CPU time")
 
 
 def restore(program: str) -> None:
@@ -325,7 +343,10 @@ def merge(program: str) -> None:
     flags = "--enclosures 3 --drives 1 --profile 2+1 --volume-target 4MiB --limit garbage_grace=90s"
     with cluster(program, flags) as one:
         kept = range(0, 2000, 10)
-        one.send("PUT", range(2000), 200_000)
+        # Faster writes would overfill a few volumes, which would then not become sparse.
+        for first in range(0, 2000, 20):
+            one.send("PUT", range(first, first + 20), 200_000)
+            time.sleep(1)
         backup, before = str(one.folder / "backup"), one.sealed()
         require(one.admin("meta", "backup", backup), "the backup")
         one.send("DELETE", (number for number in range(2000) if number not in kept), 0)
@@ -361,7 +382,7 @@ def extract(program: str) -> None:
 
 def main() -> None:
     runs: dict[str, Callable[..., None]] = {
-        run.__name__: run for run in (idle, rebuild, restore, merge, extract)
+        run.__name__: run for run in (idle, rebuild, fragments, restore, merge, extract)
     }
     if len(sys.argv) < 3 or sys.argv[2] not in runs:
         sys.exit(__doc__)
