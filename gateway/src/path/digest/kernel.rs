@@ -6,7 +6,7 @@
 //! intermediate state.
 
 #![cfg_attr(
-    target_arch = "x86_64",
+    any(target_arch = "x86_64", target_arch = "aarch64"),
     expect(unsafe_code, reason = "intrinsics and assembly have no safe form")
 )]
 
@@ -40,12 +40,14 @@ pub enum Kernel {
     Avx2,
     /// Two rows of 16 lanes (x86-64 with AVX-512F and AVX2, which takes up to 8 streams).
     Avx512,
+    /// Two rows of 8 lanes, each row in two vectors (64-bit ARM).
+    Neon,
 }
 
 impl Kernel {
     /// The kernels that this CPU supports, with the fastest for many streams last.
     pub fn available() -> Vec<Self> {
-        let all = [Self::Single, Self::Avx2, Self::Avx512];
+        let all = [Self::Single, Self::Avx2, Self::Avx512, Self::Neon];
         all.into_iter().filter(|kernel| kernel.runs()).collect()
     }
 
@@ -60,6 +62,7 @@ impl Kernel {
             Self::Single => "single",
             Self::Avx2 => "avx2",
             Self::Avx512 => "avx512",
+            Self::Neon => "neon",
         }
     }
 
@@ -67,7 +70,7 @@ impl Kernel {
     pub const fn lanes(self) -> usize {
         match self {
             Self::Single => 2,
-            Self::Avx2 | Self::Avx512 => 2 * self.row(),
+            Self::Avx2 | Self::Avx512 | Self::Neon => 2 * self.row(),
         }
     }
 
@@ -75,23 +78,31 @@ impl Kernel {
     pub const fn row(self) -> usize {
         match self {
             Self::Single => 2,
-            Self::Avx2 => 8,
+            Self::Avx2 | Self::Neon => 8,
             Self::Avx512 => 16,
         }
     }
 
-    #[cfg(target_arch = "x86_64")]
-    fn runs(self) -> bool {
+    /// The kernel that is fastest if a thread has `streams` to hash.
+    pub(super) const fn suited_to(self, streams: usize) -> Self {
         match self {
-            Self::Single => true,
-            Self::Avx2 => is_x86_feature_detected!("avx2"),
-            Self::Avx512 => is_x86_feature_detected!("avx512f") && is_x86_feature_detected!("avx2"),
+            // A row takes as long as two pairs do one after the other.
+            Self::Neon if streams <= 4 => Self::Single,
+            _ => self,
         }
     }
 
-    #[cfg(not(target_arch = "x86_64"))]
     fn runs(self) -> bool {
-        matches!(self, Self::Single)
+        match self {
+            Self::Single => true,
+            #[cfg(target_arch = "x86_64")]
+            Self::Avx2 => is_x86_feature_detected!("avx2"),
+            #[cfg(target_arch = "x86_64")]
+            Self::Avx512 => is_x86_feature_detected!("avx512f") && is_x86_feature_detected!("avx2"),
+            #[cfg(target_arch = "aarch64")]
+            Self::Neon => std::arch::is_aarch64_feature_detected!("neon"),
+            _ => false,
+        }
     }
 
     /// Compresses the blocks of every lane into its state.
@@ -109,7 +120,6 @@ impl Kernel {
             _ if lanes.len() == 1 => single(lanes),
             // So are two streams.
             _ if lanes.len() == 2 => pair(lanes, count),
-            Self::Single => single(lanes),
             #[cfg(target_arch = "x86_64")]
             Self::Avx2 if lanes.len() <= 8 => {
                 // SAFETY: the CPU has AVX2; at most 8 lanes, of `count` blocks each.
@@ -136,8 +146,12 @@ impl Kernel {
                 // SAFETY: the CPU has AVX-512F; at most 32 lanes, of `count` blocks each.
                 unsafe { avx512::compress::<2>(lanes, count) }
             }
-            #[cfg(not(target_arch = "x86_64"))]
-            Self::Avx2 | Self::Avx512 => single(lanes),
+            #[cfg(target_arch = "aarch64")]
+            Self::Neon => {
+                // SAFETY: the CPU has NEON.
+                unsafe { neon::compress(lanes, count) }
+            }
+            _ => single(lanes),
         }
     }
 }
@@ -263,13 +277,13 @@ fn pair(lanes: &mut [Lane<'_>], count: usize) {
 }
 
 /// The states of a row of lanes, one vector per word. Unused lanes repeat the last one.
-#[cfg(target_arch = "x86_64")]
+#[cfg(any(target_arch = "x86_64", target_arch = "aarch64"))]
 fn gathered<const LANES: usize>(lanes: &[Lane<'_>], row: usize) -> [[u32; LANES]; 4] {
     let lane = |at: usize| &lanes[(row * LANES + at).min(lanes.len() - 1)];
     std::array::from_fn(|word| std::array::from_fn(|at| lane(at).words[word]))
 }
 
-#[cfg(target_arch = "x86_64")]
+#[cfg(any(target_arch = "x86_64", target_arch = "aarch64"))]
 fn scatter<const LANES: usize>(lanes: &mut [Lane<'_>], row: usize, words: &[[u32; LANES]; 4]) {
     for (at, lane) in lanes.iter_mut().skip(row * LANES).take(LANES).enumerate() {
         *lane.words = std::array::from_fn(|word| words[word][at]);
@@ -533,6 +547,9 @@ mod avx2 {
         words
     }
 }
+
+#[cfg(target_arch = "aarch64")]
+mod neon;
 
 #[cfg(test)]
 mod tests;

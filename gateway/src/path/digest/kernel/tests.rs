@@ -38,8 +38,8 @@ fn a_stream_alone_has_the_digest_of_the_reference_at_every_length() {
 #[test]
 fn every_kernel_fills_any_number_of_lanes_at_any_alignment() {
     for kernel in Kernel::available() {
-        for count in 1..=kernel.lanes() {
-            let blocks = [0, 1, 2, 33][count % 4];
+        let cases = (1..=kernel.lanes()).flat_map(|count| [0, 1, 2, 33].map(|len| (count, len)));
+        for (count, blocks) in cases {
             let buffers: Vec<Vec<u8>> = (0..count)
                 .map(|lane| noise(blocks * BLOCK + lane, lane as u64))
                 .collect();

@@ -27,8 +27,9 @@ impl Load {
         if self.active <= threads {
             return self.ready.min(1);
         }
-        // A second row slows every lane, so it is used only when the threads run out.
         let per_thread = self.active.div_ceil(threads.max(1));
+        let kernel = kernel.suited_to(per_thread);
+        // A second row slows every lane, so it is used only when the threads run out.
         let width = per_thread.clamp(kernel.row(), kernel.lanes());
         let filled = 4 * self.ready >= 3 * width.min(self.active);
         // A busy thread takes the urgent bodies in its next turn.
@@ -82,5 +83,17 @@ mod tests {
     fn full_rows_spread_over_the_threads() {
         assert_eq!(due(8, [32, 32, 0, 0]), 8);
         assert_eq!(due(8, [32, 8, 24, 0]), 8);
+    }
+
+    #[test]
+    fn neon_takes_pairs_until_rows_are_faster() {
+        for (active, taken) in [(4, 1), (5, 2), (16, 2), (17, 8), (64, 16)] {
+            let load = Load {
+                active,
+                ready: active,
+                ..Load::default()
+            };
+            assert_eq!(load.due(Kernel::Neon, 4), taken, "{active} bodies");
+        }
     }
 }
