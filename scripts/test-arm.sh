@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# Builds the binary for this machine and for ARM, and runs tests/clients/arm.py with both.
+# Builds the binary for this machine and for ARM, and runs tests/clients/arm.py with both. After
+# the build for ARM, scripts/arm-kernels.py tests the kernels on their own.
 #
 #   scripts/test-arm.sh [PYTEST ARGUMENTS]
 #
@@ -24,6 +25,7 @@ command -v openssl >/dev/null || packages+=(openssl)
 python_environment clients tests/clients/requirements.txt
 
 [ -n "${ARM_ENFILADE:-}" ] || scripts/dist.sh "$target"
+[ -n "${ARM_ENFILADE:-}" ] || scripts/arm-kernels.py
 [ -n "${ENFILADE:-}" ] || scripts/build.sh build --release --locked
 ARM_ENFILADE=$(realpath -e "${ARM_ENFILADE:-$built/$target/release/enfilade}")
 ENFILADE=$(realpath -e "${ENFILADE:-$built/release/enfilade}")
