@@ -43,6 +43,10 @@ pub(crate) enum Load {
     Get,
     /// Sends 70 % downloads and 30 % uploads.
     Mixed,
+    /// Reads the headers of objects.
+    Head,
+    /// Lists the first 1,000 objects.
+    List,
 }
 
 /// Flags of `bench s3`.

@@ -54,6 +54,18 @@ async fn the_benchmark_reports_every_load_and_removes_only_its_bucket() {
     }
     assert_eq!(buckets(&cluster).await, ["data"]);
 
+    let mut command = bench("--load head,list --size 1KiB --duration 1s --json --data");
+    let output = command.arg(cluster.data()).output().await.unwrap();
+    assert!(output.status.success(), "{output:?}");
+    let report: Value = serde_json::from_slice(&output.stdout).unwrap();
+    for (index, operation) in ["HEAD", "LIST"].into_iter().enumerate() {
+        let result = &report["results"][index];
+        assert_eq!(result["operation"], operation);
+        assert!(result["requests"] != 0 && result["mib_per_second"] == 0.0);
+    }
+    // scripts/bench-minio.py starts to count CPU time at this line.
+    assert!(String::from_utf8_lossy(&output.stderr).contains("Running the step 'head'\n"));
+
     let endpoint = format!("--endpoint http://{}", cluster.s3);
     let mut command = bench(&format!("{endpoint} --size 20KiB --duration 1h"));
     let running = command.stdout(Stdio::null()).stderr(Stdio::piped());
@@ -68,7 +80,7 @@ async fn the_benchmark_reports_every_load_and_removes_only_its_bucket() {
         ("--size 6GiB", "5GiB"),
         ("--duration 2d", "1d"),
         ("--clients 0", "--clients"),
-        ("--load list", "mixed"),
+        ("--load copy", "mixed"),
     ] {
         let output = bench(&format!("{endpoint} {flags}")).output().await;
         assert_failed(&output.unwrap(), cause);

@@ -30,6 +30,19 @@ pub(super) struct Workload {
 struct Tallies {
     put: Mutex<Tally>,
     get: Mutex<Tally>,
+    head: Mutex<Tally>,
+    list: Mutex<Tally>,
+}
+
+impl Tallies {
+    fn operations(&self) -> [(&'static str, &Mutex<Tally>); 4] {
+        [
+            ("PUT", &self.put),
+            ("GET", &self.get),
+            ("HEAD", &self.head),
+            ("LIST", &self.list),
+        ]
+    }
 }
 
 impl Workload {
@@ -37,6 +50,10 @@ impl Workload {
     pub(super) async fn run(&self, load: Load) -> Result<Vec<Measurement>> {
         let bar = progress_bar(load.name(), self.duration.as_millis() as u64);
         let (tallies, start) = (Arc::new(Tallies::default()), Instant::now());
+        let bytes_per_request = match load {
+            Load::Put | Load::Get | Load::Mixed => self.objects.size,
+            Load::Head | Load::List => 0,
+        };
         let clients = (0..self.clients).map(|number| {
             let client = self.clone().client(number, load, start, tallies.clone());
             tokio::spawn(client)
@@ -46,19 +63,20 @@ impl Workload {
             if let Ok(ended) = tokio::time::timeout(PROGRESS_INTERVAL, &mut clients).await {
                 break ended;
             }
-            let requests = tallies.put.lock().requests + tallies.get.lock().requests;
+            let counts = tallies.operations().map(|(_, tally)| tally.lock().requests);
+            let requests: u64 = counts.iter().sum();
             let rate = requests as f64 / start.elapsed().as_secs_f64();
-            let mib = rate * self.objects.size as f64 / MIB;
+            let mib = rate * bytes_per_request as f64 / MIB;
             bar.set_message(format!("{mib:.1} MiB/s, {rate:.0} requests/s"));
             bar.set_position(start.elapsed().as_millis() as u64);
         };
         bar.finish_and_clear();
         ended.context("a client task failed")?;
         let elapsed = start.elapsed();
-        let operations = [("PUT", &tallies.put), ("GET", &tallies.get)].into_iter();
+        let operations = tallies.operations().into_iter();
         let measurements = operations.filter_map(|(operation, tally)| {
             let tally = tally.lock();
-            tally.measurement(load, operation, self.objects.size, elapsed)
+            tally.measurement(load, operation, bytes_per_request, elapsed)
         });
         Ok(measurements.collect())
     }
@@ -73,6 +91,11 @@ impl Workload {
             let (tally, result) = if puts {
                 let index = own.next().unwrap_or(number);
                 (&tallies.put, self.objects.put(&self.s3, index).await)
+            } else if load == Load::List {
+                (&tallies.list, self.objects.list(&self.s3).await)
+            } else if load == Load::Head {
+                let index = rand::random_range(0..count);
+                (&tallies.head, self.objects.head(&self.s3, index).await)
             } else {
                 let index = rand::random_range(0..count);
                 (&tallies.get, self.objects.get(&self.s3, index).await)
@@ -92,6 +115,8 @@ impl Load {
             Self::Put => "put",
             Self::Get => "get",
             Self::Mixed => "mixed",
+            Self::Head => "head",
+            Self::List => "list",
         }
     }
 }

@@ -16,6 +16,8 @@ use crate::bench::noise;
 const BLOCK_LEN: u64 = 16_777_259;
 /// The distance between the starts of consecutive objects within the block.
 const STRIDE: u64 = 1_048_583;
+/// The number of keys in a full page of a listing.
+const PAGE_LEN: usize = 1000;
 
 pub(super) struct Objects {
     pub(super) size: u64,
@@ -85,6 +87,18 @@ impl Objects {
             offset += chunk.len() as u64;
         }
         (offset == self.size).then_some(()).ok_or_else(wrong)
+    }
+
+    pub(super) async fn head(&self, s3: &S3Client, index: u32) -> Result<(), RemoteError> {
+        s3.head(&key(index), None).await.map(drop)
+    }
+
+    /// Lists the first page. A short page is an error, because it would inflate the rate.
+    pub(super) async fn list(&self, s3: &S3Client) -> Result<(), RemoteError> {
+        let listed = s3.list(None).await?.entries.len();
+        let expected = self.md5.len().min(PAGE_LEN);
+        let short = || RemoteError::Changed(format!("LIST returned {listed} of {expected} keys"));
+        (listed >= expected).then_some(()).ok_or_else(short)
     }
 
     fn matches(&self, index: u32, offset: u64, mut chunk: &[u8]) -> bool {
