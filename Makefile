@@ -12,7 +12,7 @@ TEST := scripts/test.sh $(if $(ARGS),,--all) $(TEST_FLAGS) $(ARGS)
 SIM := scripts/build.sh run $(CARGO_FLAGS) --config .cargo/sim.toml -p chaos-sim --
 SEEDS := 100
 
-.PHONY: up dist test test-arm test-clients test-dist test-hardware sim sim-bugs soak check setup
+.PHONY: up dist test test-arm test-clients test-dist test-hardware sim sim-bugs soak bench check setup
 .DEFAULT_GOAL := up
 
 # ARGS go to `enfilade up`: make up ARGS="--processes --s3 0.0.0.0:9000"
@@ -84,6 +84,12 @@ soak: setup
 	cargo run $(CARGO_FLAGS) -p chaos -- run reencode
 	cargo run $(CARGO_FLAGS) -p chaos -- run ageing
 	$(if $(FROM),cargo run $(CARGO_FLAGS) -p chaos -- run rolling-upgrade --from "$(FROM)")
+
+# Installs MinIO outside the checkout, and compares the two servers in six processes, in plaintext
+# and with TLS. ARGS go to scripts/bench-minio.py: make bench ARGS="--rounds 1 --cases get-10MiB"
+# To use a finished binary: make bench ENFILADE=PATH
+bench: setup
+	scripts/bench.sh $(ARGS)
 
 # Everything that the gate checks.
 check:

@@ -10,7 +10,7 @@ python_environment lint scripts/lint-requirements.txt
 node_environment console-lint scripts/console-lint
 
 shellcheck scripts/capabilities.sh tests/clients/host.sh tests/hardware/*.sh
-shellcheck fuzz/rustc.sh scripts/build.sh scripts/fuzz.sh scripts/lint.sh scripts/s3-test-users \
+shellcheck fuzz/rustc.sh scripts/{bench,build,fuzz,lint}.sh scripts/s3-test-users \
   scripts/test-{arm,clients,hardware}.sh scripts/test.sh scripts/tools.sh \
   third_party/bindgen-prebuilt/src/unity-cxx.sh
 shellcheck packaging/deb/{postinst,postrm,prerm} scripts/{dist,notices,package,test-dist}.sh

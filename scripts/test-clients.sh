@@ -15,27 +15,6 @@ set -euo pipefail
 # shellcheck source=scripts/tools.sh
 source "$(dirname "${BASH_SOURCE[0]}")/tools.sh"
 
-# conda_program VARIABLE PROGRAM PACKAGE VERSION [PATH]: exports the path of the program in
-# VARIABLE, after installing the package from conda-forge, unless the variable is already set.
-conda_program() {
-  local variable=$1 program=$2 package=$3 version=$4 path=${5:-bin/$2}
-  local folder=$tools/$program-$version
-  [ -z "${!variable:-}" ] || return 0
-  if [ ! -x "$folder/$path" ]; then
-    if ! command -v micromamba >/dev/null; then
-      cat >&2 <<END
-test-clients: cannot install $program: it comes from conda-forge's package $package, and micromamba
-is not on PATH. Install micromamba (https://mamba.readthedocs.io), or set $variable to the path of
-the program.
-END
-      exit 1
-    fi
-    micromamba create --quiet --yes --prefix "$folder" \
-      --override-channels --channel conda-forge "$package=$version"
-  fi
-  export "$variable=$folder/$path"
-}
-
 # install_azurite VERSION: exports the path of Azurite's blob server in AZURITE, after installing it
 # from npm, unless the variable is already set.
 install_azurite() {
@@ -122,7 +101,7 @@ conda_program S5CMD s5cmd s5cmd 2.3.0
 conda_program TERRAFORM terraform terraform 1.15.5
 conda_program TERRAFORM_PLUGINS terraform-provider-aws terraform-provider-aws 6.46.0 plugins
 conda_program VAULT vault vault 2.0.1
-conda_program MINIO minio minio-server 2025.01.20.14.49.07
+install_minio
 install_azurite 3.35.0
 install_grafana_schema 13.2.3 5.9.3
 command -v openssl >/dev/null || "$root/scripts/setup.sh" --packages openssl

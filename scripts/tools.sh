@@ -30,3 +30,27 @@ node_environment() {
   fi
   PATH=$folder/node_modules/.bin:$PATH
 }
+
+# conda_program VARIABLE PROGRAM PACKAGE VERSION [PATH]: exports the path of the program in
+# VARIABLE, after installing the package from conda-forge, unless the variable is already set.
+conda_program() {
+  local variable=$1 program=$2 package=$3 version=$4 path=${5:-bin/$2}
+  local folder=$tools/$program-$version
+  [ -z "${!variable:-}" ] || return 0
+  if [ ! -x "$folder/$path" ]; then
+    if ! command -v micromamba >/dev/null; then
+      cat >&2 <<END
+Cannot install $program: it comes from conda-forge's package $package, and micromamba is not on
+PATH. Install micromamba, which needs no root (https://mamba.readthedocs.io), or set $variable to the
+path of the program.
+END
+      exit 1
+    fi
+    micromamba create --quiet --yes --prefix "$folder" \
+      --override-channels --channel conda-forge "$package=$version"
+  fi
+  export "$variable=$folder/$path"
+}
+
+# install_minio: exports the path of the MinIO server in MINIO.
+install_minio() { conda_program MINIO minio minio-server 2025.01.20.14.49.07; }
