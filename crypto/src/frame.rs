@@ -113,13 +113,9 @@ impl Sealer {
                 return Err(invalid);
             }
             out.extend_from_slice(&self.salt);
-            let start = out.len();
-            out.extend_from_slice(chunk);
-            let tag = self
-                .key
-                .seal_in_place_separate_tag(position.nonce(), Aad::empty(), &mut out[start..])
+            self.key
+                .seal_out_of_place_append(position.nonce(), Aad::empty(), chunk, &[], &mut out)
                 .map_err(|_| invalid)?;
-            out.extend_from_slice(tag.as_ref());
         }
         Ok(out)
     }
