@@ -4,6 +4,7 @@
 //! The parts do not peak together: within one process, a fragment counts against both the gateway's
 //! budget and a node's queue, but is in memory only once.
 
+use enfilade_crypto::tls::SEND_MEMORY;
 use enfilade_formats::Limits as ChildLimits;
 use enfilade_gateway::select::{QUERY_MEMORY, queries_max};
 use enfilade_placement::units::ByteSize;
@@ -154,6 +155,7 @@ fn node_parts(limits: &Limits, drives: u64) -> Vec<Part> {
             "buffer_pool, shared with writes",
         ),
         part("read-ahead", READ_AHEAD_MEMORY as u64, "fixed"),
+        part("TLS records being sent", SEND_MEMORY as u64, "fixed"),
         part("appends at nodes", node.node_queue.get(), "node_queue"),
         part("reads at nodes", node.node_reads.get(), "node_reads"),
         part("repairs", node.repair_memory.get(), "repair_memory"),

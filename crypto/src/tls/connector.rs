@@ -1,27 +1,35 @@
 //! Opens connections to the other processes of a cluster, for hyper and tonic.
 
-use std::io;
+use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use enfilade_net::{Connector, Stream};
 use http::Uri;
-use hyper_rustls::MaybeHttpsStream;
+use hyper_util::client::legacy::connect::{Connected, Connection};
 use hyper_util::rt::TokioIo;
 use rustls::pki_types::ServerName;
 use rustls::{AlertDescription, CertificateError, Error};
-use tokio::io::AsyncReadExt as _;
-use tokio_rustls::TlsConnector;
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
 use tower::{BoxError, Service, ServiceExt as _};
 
 use super::peer::{PeerTls, Protocol, SERVER_NAME};
+use super::{TlsStream, handshake};
 
 /// The time that a peer has for its part of the handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// A connection to a peer.
-pub type PeerStream = MaybeHttpsStream<TokioIo<Stream>>;
+/// A connection to a peer, with the I/O traits of hyper.
+pub type PeerStream = TokioIo<PeerSocket>;
+
+/// A connection to a peer, with the I/O traits of tokio.
+pub enum PeerSocket {
+    /// Without TLS.
+    Plain(Stream),
+    /// With a completed handshake.
+    Tls(Box<TlsStream<Stream>>),
+}
 
 /// Connects to `http://host:port` with one [`Protocol`].
 #[derive(Debug, Clone)]
@@ -66,7 +74,7 @@ impl PeerConnector {
                 Err(error) => return error.is::<UnknownAuthority>().then_some(false),
             };
             // The server checks last. If it accepts, it begins with its HTTP/2 settings.
-            match TokioIo::new(stream).read_u8().await {
+            match stream.into_inner().read_u8().await {
                 Ok(_) => Some(true),
                 Err(error) => {
                     let unknown = Error::AlertReceived(AlertDescription::UnknownCA);
@@ -78,15 +86,16 @@ impl PeerConnector {
     }
 
     async fn connect(self, uri: Uri) -> Result<PeerStream, BoxError> {
+        let plain = |tcp: TokioIo<Stream>| TokioIo::new(PeerSocket::Plain(tcp.into_inner()));
         let tcp = self.tcp.clone().oneshot(uri.clone()).await?;
         let Some(tls) = &self.tls else {
-            return Ok(MaybeHttpsStream::Http(tcp));
+            return Ok(plain(tcp));
         };
-        let handshake = TlsConnector::from(tls.client_config())
-            .connect(ServerName::try_from(SERVER_NAME)?, TokioIo::new(tcp));
+        let name = ServerName::try_from(SERVER_NAME)?;
+        let handshake = handshake::connect(tcp.into_inner(), tls.client_config(), name);
         let handshake = tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake).await;
         let error = match handshake.map_err(|_| "the TLS handshake timed out")? {
-            Ok(stream) => return Ok(MaybeHttpsStream::Https(TokioIo::new(stream))),
+            Ok(stream) => return Ok(TokioIo::new(PeerSocket::Tls(Box::new(stream)))),
             Err(error) => error,
         };
         match tls_error(&error) {
@@ -95,7 +104,7 @@ impl PeerConnector {
             }
             // A release without TLS responds in HTTP. A closed connection proves nothing.
             Some(Error::InvalidMessage(_)) if self.fall_back => {
-                Ok(MaybeHttpsStream::Http(self.tcp.oneshot(uri).await?))
+                Ok(plain(self.tcp.oneshot(uri).await?))
             }
             _ => Err(format!("the TLS handshake failed: {error}").into()),
         }
@@ -117,5 +126,67 @@ impl Service<Uri> for PeerConnector {
 
     fn call(&mut self, uri: Uri) -> Self::Future {
         Box::pin(self.clone().connect(uri))
+    }
+}
+
+impl Connection for PeerSocket {
+    fn connected(&self) -> Connected {
+        match self {
+            Self::Plain(socket) => socket.connected(),
+            Self::Tls(stream) => stream.socket().connected(),
+        }
+    }
+}
+
+/// Calls a polling method of either variant.
+macro_rules! delegate {
+    ($socket:ident.$method:ident($($argument:expr),*)) => {
+        match $socket.get_mut() {
+            PeerSocket::Plain(inner) => Pin::new(inner).$method($($argument),*),
+            PeerSocket::Tls(inner) => Pin::new(inner).$method($($argument),*),
+        }
+    };
+}
+
+impl AsyncRead for PeerSocket {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        delegate!(self.poll_read(cx, buffer))
+    }
+}
+
+impl AsyncWrite for PeerSocket {
+    fn poll_write(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        delegate!(self.poll_write(cx, bytes))
+    }
+
+    fn poll_write_vectored(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        slices: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        delegate!(self.poll_write_vectored(cx, slices))
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        match self {
+            Self::Plain(inner) => inner.is_write_vectored(),
+            Self::Tls(inner) => inner.is_write_vectored(),
+        }
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        delegate!(self.poll_flush(cx))
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        delegate!(self.poll_shutdown(cx))
     }
 }

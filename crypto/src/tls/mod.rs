@@ -4,18 +4,27 @@
 mod authority;
 pub mod client;
 pub mod connector;
+mod handshake;
 pub mod http;
 pub mod peer;
 mod pem;
+mod record;
 pub mod server;
+mod stream;
 #[cfg(test)]
 mod tests;
 
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use rustls::CipherSuite;
 use rustls::crypto::CryptoProvider;
 pub use rustls::{ClientConfig, ServerConfig};
+
+pub use self::handshake::{ServerStream, accept};
+#[cfg(any(test, feature = "test-util"))]
+pub use self::stream::fuzz::fuzz;
+pub use self::stream::{SEND_MEMORY, TlsStream};
 
 /// A TLS configuration could not be built.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -50,6 +59,36 @@ impl TlsError {
     }
 }
 
+/// The algorithms of AWS-LC, with the cipher suites that cost this CPU least first.
 fn provider() -> Arc<CryptoProvider> {
-    Arc::new(rustls::crypto::aws_lc_rs::default_provider())
+    let mut provider = rustls::crypto::aws_lc_rs::default_provider();
+    provider
+        .cipher_suites
+        .sort_by_key(|suite| match suite.suite() {
+            CipherSuite::TLS13_CHACHA20_POLY1305_SHA256
+            | CipherSuite::TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305_SHA256
+            | CipherSuite::TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256 => match accelerates_aes() {
+                true => 3,
+                false => 0,
+            },
+            CipherSuite::TLS13_AES_128_GCM_SHA256
+            | CipherSuite::TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256
+            | CipherSuite::TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256 => 1,
+            _ => 2,
+        });
+    Arc::new(provider)
+}
+
+fn accelerates_aes() -> bool {
+    std::cfg_select! {
+        target_arch = "x86_64" => is_x86_feature_detected!("aes"),
+        target_arch = "aarch64" => std::arch::is_aarch64_feature_detected!("aes"),
+        _ => false,
+    }
+}
+
+/// Makes a server choose the cipher suite, and lets [`TlsStream`] take over its connections.
+fn tune(server: &mut ServerConfig) {
+    server.ignore_client_order = true;
+    server.enable_secret_extraction = true;
 }

@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use subtle::ConstantTimeEq as _;
 
 use super::authority::Authority;
-use super::{TlsError, provider};
+use super::{TlsError, provider, tune};
 
 /// The name in every process's certificate. It selects peer TLS on the admin port.
 pub const SERVER_NAME: &str = "peer.enfilade.internal";
@@ -234,6 +234,8 @@ impl Issued {
         client.resumption = Resumption::disabled();
         server.session_storage = Arc::new(NoServerSessionStorage {});
         server.send_tls13_tickets = 0;
+        tune(&mut server);
+        client.enable_secret_extraction = true;
         Ok(Self {
             at: now,
             server: Arc::new(server),

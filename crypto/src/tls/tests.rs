@@ -4,17 +4,16 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use hyper_rustls::MaybeHttpsStream;
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ServerConfig};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
-use tokio_rustls::{TlsAcceptor, TlsConnector};
+use tokio_rustls::TlsConnector;
 use tower::ServiceExt as _;
 
 use super::authority::{Authority, VALIDITY};
-use super::connector::PeerConnector;
+use super::connector::{PeerConnector, PeerSocket};
 use super::peer::{self, Mode, PeerTls, Protocol, Rejection, SERVER_NAME};
 use super::server::ServerTls;
 use super::{TlsError, client};
@@ -27,7 +26,7 @@ async fn connects(client: Arc<ClientConfig>, server: Arc<ServerConfig>, name: &s
     let name = ServerName::try_from(name.to_owned()).unwrap();
     let (client, server) = tokio::join!(
         TlsConnector::from(client).connect(name, near),
-        TlsAcceptor::from(server).accept(far)
+        super::accept(far, |_| Some(server))
     );
     client.is_ok() && server.is_ok()
 }
@@ -142,7 +141,7 @@ async fn only_an_unknown_mode_falls_back_to_plaintext() {
     };
     assert!(connect(Protocol::Tls).await.is_err());
     let stream = connect(Protocol::TlsIfSupported).await.unwrap();
-    assert!(matches!(stream, MaybeHttpsStream::Http(_)));
+    assert!(matches!(stream.inner(), PeerSocket::Plain(_)));
     old_release.abort();
 }
 

@@ -7,12 +7,10 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use enfilade_crypto::tls::ServerConfig;
 use enfilade_crypto::tls::peer::PeerTls;
+use enfilade_crypto::tls::{self, ServerConfig, ServerStream};
 use futures::FutureExt as _;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio_rustls::LazyConfigAcceptor;
-use tokio_rustls::rustls::server::Acceptor;
 use tokio_rustls::server::TlsStream;
 use tonic::transport::server::Connected;
 
@@ -29,8 +27,10 @@ const HANDSHAKE_RECORD: u8 = 0x16;
 pub enum Stream {
     /// Without TLS.
     Plain(Connection),
-    /// With a completed handshake.
+    /// With TLS, where rustls frames the records; see [`ServerStream`].
     Tls(Box<TlsStream<Connection>>),
+    /// With TLS 1.3.
+    DirectTls(Box<tls::TlsStream<Connection>>),
 }
 
 /// The properties of a connection that request handlers see.
@@ -58,14 +58,12 @@ impl Stream {
         }
         let clock = connection.activity().clock();
         // Boxed, so that its size does not add to the task of every plaintext connection.
-        let handshake = Box::pin(async {
-            let start = LazyConfigAcceptor::new(Acceptor::default(), connection).await?;
-            let config = choose(start.client_hello().server_name());
-            let config = config.ok_or_else(|| io::Error::other("no certificate is configured"))?;
-            start.into_stream(config).await
-        });
+        let handshake = Box::pin(tls::accept(connection, choose));
         tokio::select! {
-            stream = handshake => Ok(Self::Tls(Box::new(stream?))),
+            stream = handshake => Ok(match stream? {
+                ServerStream::Buffered(stream) => Self::Tls(stream),
+                ServerStream::Direct(stream) => Self::DirectTls(stream),
+            }),
             () = clock.sleep(HANDSHAKE_TIMEOUT) => Err(io::ErrorKind::TimedOut.into()),
         }
     }
@@ -86,13 +84,17 @@ impl Stream {
 
     /// Whether the connection is encrypted.
     pub const fn is_tls(&self) -> bool {
-        matches!(self, Self::Tls(_))
+        !matches!(self, Self::Plain(_))
     }
 
     /// Whether the connection uses TLS 1.3.
     pub fn is_tls_1_3(&self) -> bool {
         let newest = Some(tokio_rustls::rustls::ProtocolVersion::TLSv1_3);
-        matches!(self, Self::Tls(stream) if stream.get_ref().1.protocol_version() == newest)
+        match self {
+            Self::Plain(_) => false,
+            Self::Tls(stream) => stream.get_ref().1.protocol_version() == newest,
+            Self::DirectTls(_) => true,
+        }
     }
 
     /// The activity and the authentication of the connection.
@@ -103,6 +105,7 @@ impl Stream {
                 let (connection, session) = stream.get_ref();
                 (connection, session.peer_certificates().is_some())
             }
+            Self::DirectTls(stream) => (stream.socket(), stream.is_certified()),
         };
         Origin {
             activity: connection.activity(),
@@ -125,6 +128,7 @@ macro_rules! delegate {
         match $stream.get_mut() {
             Stream::Plain(inner) => Pin::new(inner).$method($($argument),*),
             Stream::Tls(inner) => Pin::new(inner).$method($($argument),*),
+            Stream::DirectTls(inner) => Pin::new(inner).$method($($argument),*),
         }
     };
 }
@@ -160,6 +164,7 @@ impl AsyncWrite for Stream {
         match self {
             Self::Plain(inner) => inner.is_write_vectored(),
             Self::Tls(inner) => inner.is_write_vectored(),
+            Self::DirectTls(inner) => inner.is_write_vectored(),
         }
     }
 

@@ -144,8 +144,8 @@ impl Server {
         activity: Activity,
         client: Client,
     ) -> Result<Response<impl Body<Data = Batch, Error = StdError>>, s3s::HttpError> {
-        // HTTP/2 and TLS divide every write into small frames.
-        let joins = request.version() != Version::HTTP_2 && !client.secure;
+        // HTTP/2 and TLS 1.2 divide every write into small frames.
+        let joins = request.version() != Version::HTTP_2 && (!client.secure || client.is_tls_1_3);
         let layer = self.layer.clone();
         let response = self.answer(request, activity, client).await?;
         let backend = layer.backend();
