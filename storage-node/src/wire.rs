@@ -15,10 +15,15 @@
 //! cluster's credential as a bearer token. A connection that begins with a TLS handshake uses
 //! mutual TLS.
 //!
-//! Every message states its `Content-Length`, and a connection carries one call at a time.
-//! From level 2, a read may carry `Verifier: receiver`; see [`crate::api::read::Verifier`].
+//! Every message states its `Content-Length`. From level 2, a read may carry `Verifier: receiver`;
+//! see [`crate::api::read::Verifier`].
+//!
+//! A connection carries one call at a time, unless it is *shared* (level 3). Then every message has
+//! a header `Call: NUMBER`, a client sends appends and reads without waiting for earlier ones, and
+//! the node responds in any order.
 
 mod channel;
+mod outbox;
 mod preamble;
 
 use bytes::{Bytes, BytesMut};
@@ -28,7 +33,8 @@ use enfilade_placement::EnclosureId;
 use http::StatusCode;
 use serde::{Deserialize, Serialize};
 
-pub(crate) use self::channel::{Channel, WireError};
+pub(crate) use self::channel::{Body, Channel, WireError};
+pub(crate) use self::outbox::{Outbox, next_batch};
 pub(crate) use self::preamble::{Preamble, Start};
 use crate::api::error::ShardError;
 use crate::api::read::FragmentFault;
@@ -43,6 +49,9 @@ pub(crate) const PROBE: &str = "/shard/v1/probe";
 pub(crate) const HEAD_MAX: usize = 32 * 1024 * 1024;
 /// The maximum request head size: enough for 1,024 fragments, 4,096 marks and an owner.
 pub(crate) const REQUEST_HEAD_MAX: usize = 256 * 1024;
+
+/// The most calls in flight on a shared connection.
+pub(crate) const SHARED_CALLS_MAX: usize = 64;
 
 /// Tells a node that another node can reach its data port.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -81,7 +90,7 @@ impl Checksum {
     }
 }
 
-/// Encodes a body that consists of a checksum and a value; see [`Channel::checked`].
+/// Encodes a body that consists of a checksum and a value; see [`Body::checked`].
 pub(crate) fn checked<T: Serialize>(value: &T) -> [Bytes; 2] {
     let encoded = encoding::encode(value);
     [head(&Checksum::of(&encoded)), encoded.into()]

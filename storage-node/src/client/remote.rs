@@ -1,9 +1,11 @@
 //! The client for a node in another process, using HTTP/1.1 over pooled connections.
 //!
-//! The calling task does all I/O of its call, so a call advances only while it is polled.
+//! Small appends and reads share a connection. Any other call has a connection to itself, and
+//! its task does all I/O, so it advances only while it is polled.
 //! Received data is verified against its stored checksums (PROTOCOLS 18).
 
 mod idle;
+mod shared;
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -15,17 +17,17 @@ use bytes::Bytes;
 use enfilade_core::api::level::Level;
 use enfilade_core::api::root::RootView;
 use enfilade_core::descriptors;
-use enfilade_crypto::tls::connector::{PeerConnector, PeerStream};
+use enfilade_crypto::tls::connector::{PeerConnector, PeerSocket};
 use enfilade_crypto::tls::peer::{PeerTls, Protocol};
 use enfilade_placement::EnclosureId;
 use http::{HeaderValue, StatusCode, Uri};
-use hyper_util::rt::TokioIo;
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use serde::de::DeserializeOwned;
 use tokio::sync::{Semaphore, watch};
 use tower::ServiceExt as _;
 
 use self::idle::IdleList;
+use self::shared::{SharedLink, Slot};
 use super::in_process::InProcess;
 use crate::api::append::{AppendAck, AppendRequest};
 use crate::api::error::ShardError;
@@ -40,8 +42,8 @@ use crate::erasure::checksum::{FragmentSeed, verify_blocks};
 use crate::server::StorageNode;
 use crate::settings::Settings;
 use crate::wire::{
-    APPEND, Channel, FILTER, HEAD_MAX, INVENTORY, PROBE, PortProbe, READ, RangeHead, WireError,
-    checked, head,
+    APPEND, Body, Channel, FILTER, HEAD_MAX, INVENTORY, PROBE, PortProbe, READ, RangeHead,
+    WireError, checked, head,
 };
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -49,6 +51,14 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How often a request is sent if the node closes the connection instead of responding. A full port
 /// closes idle connections at any time, and every call is idempotent.
 const ATTEMPTS: usize = 3;
+
+/// The most payload of a call that shares a connection. A longer one would delay the calls behind
+/// it, and gain little.
+const SHARED_BYTES_MAX: usize = 64 << 10;
+
+/// The most shared connections to one node. A further one opens only when the others are full, so
+/// that a busy gateway is not limited by one task at either end.
+const SHARED_LINKS_MAX: usize = 4;
 
 /// The credential is not a valid HTTP header value.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -121,6 +131,7 @@ impl Transport {
             address: address.to_owned(),
             in_flight: Semaphore::new(descriptors::peer_limit()),
             idle: Arc::default(),
+            shared: Mutex::default(),
             level: Level::FIRST,
         }
     }
@@ -130,33 +141,55 @@ impl Transport {
 pub struct RemoteNode {
     transport: Transport,
     address: String,
-    /// Each request in flight needs a connection, and so a descriptor.
+    /// Bounds the calls with a connection of their own, each of which needs a descriptor.
     in_flight: Semaphore,
     idle: Arc<IdleList<Box<Link>>>,
+    shared: Mutex<Vec<SharedLink>>,
     /// The cluster level, which decides what requests may contain (PROTOCOLS 10).
     level: Level,
 }
 
 /// A connection to a node.
 struct Link {
-    channel: Channel<TokioIo<PeerStream>>,
+    channel: Channel<PeerSocket>,
     protocol: Protocol,
 }
 
-/// A response whose body is still to be read. Dropping it closes the connection.
+/// A call to a node.
+struct Request<'a> {
+    path: &'static str,
+    body: &'a [Bytes],
+    verifier: Verifier,
+    /// The most bytes that may follow the head of the response.
+    payload_max: usize,
+    /// Whether it may share a connection.
+    is_small: bool,
+}
+
+impl<'a> Request<'a> {
+    const fn new(path: &'static str, body: &'a [Bytes]) -> Self {
+        Self {
+            path,
+            body,
+            verifier: Verifier::Node,
+            payload_max: 0,
+            is_small: false,
+        }
+    }
+}
+
+/// A complete response.
 struct Reply {
-    link: Box<Link>,
     status: StatusCode,
-    reusable: bool,
+    body: Body,
 }
 
 impl RemoteNode {
     /// Sends a probe to the node's data port. Returns whether its release supports probes.
     pub(crate) async fn probe(&self, probe: PortProbe) -> Result<bool, ShardError> {
         let body = [head(&probe)];
-        let reply = self
-            .within(PROBE_TIMEOUT, self.post(PROBE, &body, Verifier::Node))
-            .await?;
+        let request = Request::new(PROBE, &body);
+        let reply = self.within(PROBE_TIMEOUT, self.post(&request)).await?;
         Ok(reply.status != StatusCode::NOT_FOUND)
     }
 
@@ -173,29 +206,21 @@ impl RemoteNode {
         tokio::time::timeout(deadline, call).await.map_err(late)?
     }
 
-    /// Like [`RemoteNode::within`], but first waits for a slot under the node's connection limit.
-    async fn in_turn<T>(
+    fn connect(
         &self,
-        deadline: Duration,
-        call: impl Future<Output = Result<T, ShardError>>,
-    ) -> Result<T, ShardError> {
-        let call = async {
-            let _permit = self.in_flight.acquire().await;
-            call.await
-        };
-        self.within(deadline, call).await
-    }
-
-    async fn connect(&self, protocol: Protocol) -> Result<Box<Link>, ShardError> {
-        let uri = Uri::builder()
-            .scheme("http")
-            .authority(self.address.as_str());
-        let uri = uri.path_and_query("/").build();
-        let uri = uri.map_err(|error| self.unreachable(&error))?;
-        let stream = self.transport.connector(protocol).oneshot(uri).await;
-        let stream = stream.map_err(|error| self.unreachable(&describe(&*error)))?;
-        let channel = Channel::new(TokioIo::new(stream));
-        Ok(Box::new(Link { channel, protocol }))
+        protocol: Protocol,
+    ) -> impl Future<Output = Result<PeerSocket, ShardError>> + use<> {
+        let (connector, address) = (self.transport.connector(protocol), self.address.clone());
+        async move {
+            let unreachable = |what: String| ShardError::Unreachable(format!("{address}: {what}"));
+            let uri = Uri::builder().scheme("http").authority(address.as_str());
+            let uri = uri.path_and_query("/").build();
+            let uri = uri.map_err(|error| unreachable(error.to_string()))?;
+            let stream = connector.oneshot(uri).await;
+            Ok(stream
+                .map_err(|error| unreachable(describe(&*error)))?
+                .into_inner())
+        }
     }
 
     /// Takes the most recently used connection that is still open and speaks `protocol`.
@@ -208,73 +233,102 @@ impl RemoteNode {
         }
     }
 
-    /// Keeps the connection of a response that was read to its end.
-    fn release(&self, reply: Reply) {
-        if reply.reusable && reply.link.channel.unread() == 0 {
-            self.idle.push(reply.link);
-        }
-    }
-
-    async fn post(
-        &self,
-        path: &str,
-        body: &[Bytes],
-        verifier: Verifier,
-    ) -> Result<Reply, ShardError> {
+    /// Makes a call on a connection of its own.
+    async fn post(&self, request: &Request<'_>) -> Result<Reply, ShardError> {
         let (protocol, credential) = self.transport.current();
         // A firewall may block only new connections, so every probe opens one.
-        let closes = path == PROBE;
+        let closes = request.path == PROBE;
+        let target = (self.address.as_str(), request.path, request.verifier);
         let mut pooled = if closes { None } else { self.reuse(protocol) };
         let mut attempts = 0;
         loop {
             let mut link = match pooled.take() {
                 Some(link) => link,
-                None => self.connect(protocol).await?,
+                None => {
+                    let channel = Channel::new(Box::pin(self.connect(protocol)).await?);
+                    Box::new(Link { channel, protocol })
+                }
             };
             attempts += 1;
-            let (channel, target) = (&mut link.channel, (self.address.as_str(), path, verifier));
-            let sent = channel.send_request(target, credential.as_bytes(), body, closes);
+            let channel = &mut link.channel;
+            let sent = channel.send_request(target, credential.as_bytes(), request.body, closes);
             // A node that rejects the credential may respond and close before it has read the body.
             let sent = sent.await.is_ok();
             let response = channel.receive().await;
-            match response.and_then(|response| Ok((response.status()?, response.closes))) {
-                Ok((status, closes)) => {
+            let response = response.and_then(|response| Ok((response.status()?, response.closes)));
+            let (status, closes) = match response {
+                Ok(response) => response,
+                Err(WireError::Closed(_)) if attempts < ATTEMPTS => continue,
+                Err(error) => return Err(self.unreachable(&error)),
+            };
+            let body = match channel.body(request.payload_max).await {
+                Ok(body) => body,
+                Err(error) if status == StatusCode::OK => return Err(self.unreachable(&error)),
+                // The error is not a node's, so only its status means anything.
+                Err(_) => {
                     return Ok(Reply {
-                        link,
                         status,
-                        reusable: sent && !closes,
+                        body: Body::default(),
                     });
                 }
-                Err(WireError::Closed(_)) if attempts < ATTEMPTS => {}
-                Err(error) => return Err(self.unreachable(&error)),
+            };
+            if sent && !closes {
+                self.idle.push(link);
+            }
+            return Ok(Reply { status, body });
+        }
+    }
+
+    /// Makes a call on a shared connection, and on another if that ends. `None` without a response.
+    async fn post_shared(&self, request: &Request<'_>) -> Option<Result<Reply, ShardError>> {
+        for _ in 1..ATTEMPTS {
+            let (protocol, credential) = self.transport.current();
+            let reply = self.shared_slot(protocol)?.call(request, credential).await;
+            if reply.is_some() {
+                return reply;
             }
         }
+        None
     }
 
-    /// Sends a request, and returns the response unless it is an error.
-    async fn send(
-        &self,
-        path: &str,
-        body: &[Bytes],
-        verifier: Verifier,
-    ) -> Result<Reply, ShardError> {
-        let mut reply = self.post(path, body, verifier).await?;
-        let status = reply.status;
-        if status == StatusCode::OK {
-            return Ok(reply);
+    /// Room for a call on the first shared connection that has any.
+    fn shared_slot(&self, protocol: Protocol) -> Option<Slot> {
+        let mut links = self.shared.lock();
+        links.retain(|link| link.is_usable(protocol));
+        let slot = links.iter().find_map(SharedLink::slot);
+        if slot.is_some() || links.len() == SHARED_LINKS_MAX {
+            return slot;
         }
-        let error = reply.link.channel.head::<ShardError>(HEAD_MAX).await;
-        let error = error.map_err(|_| self.unreachable(&format_args!("status {status}")))?;
-        self.release(reply);
-        Err(error)
+        // This leaves a call the time for its further attempts.
+        let silence = self.transport.read_deadline / 5;
+        let target = (self.address.clone(), protocol);
+        links.push(SharedLink::open(self.connect(protocol), target, silence));
+        links.last()?.slot()
     }
 
-    async fn call<T: DeserializeOwned>(&self, path: &str, body: &[Bytes]) -> Result<T, ShardError> {
-        let mut reply = self.send(path, body, Verifier::Node).await?;
-        let value = reply.link.channel.head(HEAD_MAX).await;
-        let value = value.map_err(|error| self.unreachable(&error))?;
-        self.release(reply);
-        Ok(value)
+    /// Makes a call, and returns the response unless it is an error.
+    async fn send(&self, request: &Request<'_>) -> Result<Body, ShardError> {
+        let shared = match request.is_small && self.level >= Level::THIRD {
+            true => self.post_shared(request).await,
+            false => None,
+        };
+        let Reply { status, body } = match shared {
+            Some(reply) => reply?,
+            None => {
+                let _permit = self.in_flight.acquire().await;
+                self.post(request).await?
+            }
+        };
+        if status == StatusCode::OK {
+            return Ok(body);
+        }
+        let unknown = |_| self.unreachable(&format_args!("status {status}"));
+        Err(body.head().unwrap_or_else(unknown))
+    }
+
+    async fn call<T: DeserializeOwned>(&self, request: &Request<'_>) -> Result<T, ShardError> {
+        let body = self.send(request).await?;
+        body.head().map_err(|error| self.unreachable(&error))
     }
 
     async fn read_once(
@@ -282,23 +336,26 @@ impl RemoteNode {
         request: &ReadRequest,
         verifier: Verifier,
     ) -> Result<Vec<ReceivedRange>, ShardError> {
-        let mut reply = self.send(READ, &[head(request)], verifier).await?;
-        let broken = |error: WireError| self.unreachable(&error);
-        let heads: Vec<RangeHead> = reply.link.channel.head(HEAD_MAX).await.map_err(broken)?;
+        let lens = request.ranges.iter().map(|range| range.len as usize);
+        let (len, body) = (lens.sum::<usize>(), [head(request)]);
+        let call = Request {
+            verifier,
+            // Block alignment adds less than two blocks to a range.
+            payload_max: len + 2 * 4096 * request.ranges.len(),
+            // The reads of moves and repairs may wait long at the node.
+            is_small: request.cause == Cause::Get && len <= SHARED_BYTES_MAX,
+            ..Request::new(READ, &body)
+        };
+        let body = self.send(&call).await?;
+        let heads: Vec<RangeHead> = body.head().map_err(|error| self.unreachable(&error))?;
         if heads.len() != request.ranges.len() {
             return Err(self.unreachable(&"the response has the wrong number of ranges"));
         }
-        let mut total = 0;
-        for (head, range) in heads.iter().zip(&request.ranges) {
-            let len = head.as_ref().map_or(0, |head| head.len);
-            // Block alignment adds less than two blocks to a range.
-            if u64::from(len) > u64::from(range.len) + 2 * 4096 {
-                return Err(self.unreachable(&"the response is longer than requested"));
-            }
-            total += len as usize;
+        let mut payload = body.payload;
+        let lens = heads.iter().flatten().map(|head| head.len as usize);
+        if lens.sum::<usize>() != payload.len() {
+            return Err(self.unreachable(&"the response has the wrong length"));
         }
-        let mut payload = reply.link.channel.take(total).await.map_err(broken)?;
-        self.release(reply);
         let receive = |(head, range): (RangeHead, &FragmentRange)| match head {
             Err(fault) => ReceivedRange::Fault(fault),
             Ok(head) => {
@@ -387,32 +444,36 @@ impl ShardClient for RemoteNode {
     async fn append(&self, request: AppendRequest) -> Result<AppendAck, ShardError> {
         let body = std::iter::once(head(&request.header)).chain(request.fragments);
         let body: Vec<Bytes> = body.collect();
-        self.in_turn(self.transport.append_deadline, self.call(APPEND, &body))
+        let call = Request {
+            is_small: body[1..].iter().map(Bytes::len).sum::<usize>() <= SHARED_BYTES_MAX,
+            ..Request::new(APPEND, &body)
+        };
+        self.within(self.transport.append_deadline, self.call(&call))
             .await
     }
 
     async fn read(&self, request: ReadRequest) -> Result<Vec<FragmentRead>, ShardError> {
-        self.in_turn(self.transport.read_deadline, self.read_verified(request))
+        self.within(self.transport.read_deadline, self.read_verified(request))
             .await
     }
 
     async fn inventory(&self, request: InventoryRequest) -> Result<InventoryPage, ShardError> {
         let body = [head(&request)];
-        self.in_turn(self.transport.read_deadline, self.call(INVENTORY, &body))
+        let call = Request::new(INVENTORY, &body);
+        self.within(self.transport.read_deadline, self.call(&call))
             .await
     }
 
     async fn filter(&self, request: FilterRequest) -> Result<Vec<FilterResult>, ShardError> {
-        let call = async {
-            let mut reply = self
-                .send(FILTER, &checked(&request), Verifier::Node)
-                .await?;
-            let results = reply.link.channel.checked(HEAD_MAX).await;
-            let results = results.map_err(|error| self.unreachable(&error))?;
-            self.release(reply);
-            Ok(results)
+        let body = checked(&request);
+        let call = Request {
+            payload_max: HEAD_MAX,
+            ..Request::new(FILTER, &body)
         };
-        self.in_turn(self.transport.read_deadline, call).await
+        let body = self
+            .within(self.transport.read_deadline, self.send(&call))
+            .await?;
+        body.checked().map_err(|error| self.unreachable(&error))
     }
 }
 

@@ -1,6 +1,7 @@
 //! All clients keep to the one contract; what only the wire can do is tested here too.
 
 mod connections;
+mod shared;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -55,6 +56,15 @@ impl Served {
 
 /// The client that a process in a cluster at `level` uses for the node at `address`.
 fn client_at_level(address: std::net::SocketAddr, level: u32) -> Arc<dyn ShardClient> {
+    let transport = Transport::new(CREDENTIAL, &connections::patient()).unwrap();
+    client_with(transport, address, level)
+}
+
+fn client_with(
+    transport: Transport,
+    address: std::net::SocketAddr,
+    level: u32,
+) -> Arc<dyn ShardClient> {
     pace();
     let (id, nodes) = (
         EnclosureId::new(1),
@@ -67,7 +77,6 @@ fn client_at_level(address: std::net::SocketAddr, level: u32) -> Arc<dyn ShardCl
     view.topology.enclosures.get_mut(&id).unwrap().shard_address = address.to_string();
     view.level = 1;
     let (sender, receiver) = watch::channel(Arc::new(view.clone()));
-    let transport = Transport::new(CREDENTIAL, &connections::patient()).unwrap();
     let nodes = RemoteNodes::new(transport, receiver);
     // The level rises after the client was first used.
     nodes.node(id).unwrap();

@@ -66,13 +66,15 @@ impl Engine {
         self.reserve(bytes)
     }
 
-    /// Like [`Engine::admit`], for async tasks.
+    /// Like [`Engine::admit`], for async tasks. The memory that is `held` is given up for it.
     pub(crate) async fn await_admission(
         self: &Arc<Self>,
         bytes: u64,
+        held: Option<Admission>,
     ) -> Result<Admission, EngineError> {
         self.check_alive()?;
         self.current_fill().await?;
+        drop(held);
         self.reserve(bytes)
     }
 
@@ -83,19 +85,21 @@ impl Engine {
         if taken.saturating_add(bytes) > self.host.settings.append_limit(fill.capacity) {
             return Err(EngineError::Full);
         }
-        let drive = self.appends.try_lease(bytes).ok_or(EngineError::Busy)?;
-        let node = self
-            .host
-            .appends
-            .try_lease(bytes)
-            .ok_or(EngineError::Busy)?;
+        let admission = self.lease(bytes)?;
         // Charge the cached measurement, or a fast drive could fill its reserve before the next
         // one.
         if let Some((_, fill)) = &mut *super::lock(&self.space) {
             fill.used = fill.used.saturating_add(bytes);
         }
+        Ok(admission)
+    }
+
+    /// Leases the memory of an append from the queues of the drive and of the node.
+    pub(crate) fn lease(&self, bytes: u64) -> Result<Admission, EngineError> {
+        let drive = self.appends.try_lease(bytes).ok_or(EngineError::Busy)?;
+        let node = self.host.appends.try_lease(bytes);
         Ok(Admission {
-            leases: vec![drive, node],
+            leases: vec![drive, node.ok_or(EngineError::Busy)?],
         })
     }
 

@@ -430,7 +430,7 @@ impl Rebuild {
         let bytes: u64 = fragments.iter().map(|bytes| bytes.len() as u64).sum();
         let mut tries = BUSY_TRIES;
         loop {
-            let stored = match target.engine.await_admission(bytes).await {
+            let stored = match target.engine.await_admission(bytes, None).await {
                 Ok(admission) => target.engine.append(key, append.clone(), admission).await,
                 Err(error) => Err(error),
             };

@@ -1,5 +1,7 @@
 //! The shard service over HTTP/1.1: a thin adapter over [`StorageNode`].
 
+mod shared;
+
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
@@ -15,9 +17,11 @@ use hyper_util::server::graceful::Watcher;
 use serde::Serialize;
 use subtle::ConstantTimeEq;
 use tokio::task::JoinHandle;
+use tokio::time::error::Elapsed;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
+use self::shared::Arrival;
 use super::StorageNode;
 use crate::api::append::{APPEND_BYTES_MAX, AppendHeader};
 use crate::api::error::ShardError;
@@ -38,8 +42,8 @@ const IDLE_DEADLINE: Duration = Duration::from_secs(90);
 const ANSWER_DEADLINE: Duration = Duration::from_secs(60);
 /// How long shutdown waits for in-flight requests.
 const DRAIN_DEADLINE: Duration = Duration::from_secs(5);
-/// Concurrent connections; further ones wait to be accepted.
-const CONNECTIONS_MAX: usize = 1024;
+/// Concurrent connections; further ones wait to be accepted. An idle one takes about 16 KiB.
+const CONNECTIONS_MAX: usize = 4096;
 /// The most that is read of a rejected request, so that its client receives the response.
 const DISCARD_MAX: usize = 2 * APPEND_BYTES_MAX;
 /// How long a closing connection waits for the rest of a rejected request.
@@ -227,6 +231,35 @@ impl Response {
         }
     }
 
+    /// The response to a read.
+    fn blocks((answers, lease): (Vec<Result<Blocks, FragmentFault>>, Lease)) -> Self {
+        let mut heads: Vec<RangeHead> = Vec::with_capacity(answers.len());
+        let mut body = Vec::with_capacity(1 + answers.len());
+        body.push(Bytes::new());
+        for answer in answers {
+            heads.push(answer.and_then(|blocks| {
+                let Blocks {
+                    first,
+                    bytes,
+                    checksums,
+                } = blocks;
+                let len = u32::try_from(bytes.len()).map_err(|_| FragmentFault::Missing)?;
+                body.push(bytes);
+                Ok(BlocksHead {
+                    first,
+                    len,
+                    checksums,
+                })
+            }));
+        }
+        body[0] = head(&heads);
+        Self {
+            status: StatusCode::OK,
+            body,
+            _lease: Some(lease),
+        }
+    }
+
     fn refusal(error: &ShardError) -> Self {
         Self {
             status: status(error),
@@ -260,12 +293,21 @@ impl Service {
                 Ok(Ok(request)) => self
                     .admission
                     .check(request.authorization, origin.certified)
-                    .map(|()| (Route::of(&request), request.closes))
+                    .map(|()| (Route::of(&request), request.closes, request.call))
                     .map_err(|why| Response::refusal(&ShardError::Forbidden(why.to_string()))),
             };
             let (response, closes, unread) = match admitted {
-                Ok((route, closes)) => {
+                Ok((route, closes, number)) => {
                     call.authenticated();
+                    if let Some(number) = number {
+                        let first = Arrival {
+                            number,
+                            route,
+                            call,
+                        };
+                        // Boxed, so that other connections do not carry this future.
+                        return Box::pin(self.serve_shared(channel, &origin, first)).await;
+                    }
                     let response = self.answer(route, &mut channel).await;
                     (response, closes, channel.unread() > 0)
                 }
@@ -306,23 +348,16 @@ impl Service {
                 let _ = timeout(REQUEST_DEADLINE, channel.discard(DISCARD_MAX)).await;
                 Response::refusal(&error)
             }
-            Err(_) => {
-                Response::refusal(&ShardError::Unreachable("the request timed out".to_owned()))
-            }
+            Err(elapsed) => Response::refusal(&timed_out(elapsed)),
         }
     }
 
     async fn append(&self, channel: &mut Channel<Stream>) -> Result<Response, ShardError> {
         let header: AppendHeader = channel.head(REQUEST_HEAD_MAX).await.map_err(malformed)?;
         // Reject the request or lease its memory before reading any payload.
-        let admitted = self.node.admit(header).await?;
-        let header = admitted.header();
-        let mut payload = channel
-            .take(header.payload_len())
-            .await
-            .map_err(malformed)?;
-        let lens = header.fragments.iter().map(|fragment| fragment.len);
-        let fragments = lens.map(|len| payload.split_to(len as usize)).collect();
+        let admitted = self.node.admit(header, None).await?;
+        let fragments = channel.fragments(admitted.header()).await;
+        let fragments = fragments.map_err(malformed)?;
         let ack = channel.while_open(admitted.commit(fragments)).await;
         Ok(Response::whole(&ack.map_err(malformed)??))
     }
@@ -336,32 +371,7 @@ impl Service {
         let read = channel
             .while_open(self.node.read_blocks(&request, verifier))
             .await;
-        let (answers, lease) = read.map_err(malformed)??;
-        let mut heads: Vec<RangeHead> = Vec::with_capacity(answers.len());
-        let mut body = Vec::with_capacity(1 + answers.len());
-        body.push(Bytes::new());
-        for answer in answers {
-            heads.push(answer.and_then(|blocks| {
-                let Blocks {
-                    first,
-                    bytes,
-                    checksums,
-                } = blocks;
-                let len = u32::try_from(bytes.len()).map_err(|_| FragmentFault::Missing)?;
-                body.push(bytes);
-                Ok(BlocksHead {
-                    first,
-                    len,
-                    checksums,
-                })
-            }));
-        }
-        body[0] = head(&heads);
-        Ok(Response {
-            status: StatusCode::OK,
-            body,
-            _lease: Some(lease),
-        })
+        Ok(Response::blocks(read.map_err(malformed)??))
     }
 
     async fn inventory(&self, channel: &mut Channel<Stream>) -> Result<Response, ShardError> {
@@ -386,6 +396,10 @@ impl Service {
         self.node.note_probe(probe);
         Ok(Response::plain(StatusCode::NO_CONTENT))
     }
+}
+
+fn timed_out(_: Elapsed) -> ShardError {
+    ShardError::Unreachable("the request timed out".to_owned())
 }
 
 #[expect(clippy::needless_pass_by_value, reason = "for map_err")]

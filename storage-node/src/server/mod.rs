@@ -164,27 +164,43 @@ impl StorageNode {
     /// # Errors
     /// [`ShardError`].
     pub async fn append(&self, request: AppendRequest) -> Result<AppendAck, ShardError> {
-        self.admit(request.header)
+        self.admit(request.header, None)
             .await?
             .commit(request.fragments)
             .await
     }
 
-    /// Validates the header of an append and leases memory for its payload.
-    pub(crate) async fn admit(&self, header: AppendHeader) -> Result<AdmittedAppend, ShardError> {
-        let admitted = self.admit_unmeasured(header).await;
-        if let Err(error) = &admitted {
-            self.refused(error);
-        }
-        admitted
+    /// Validates the header of an append and leases memory for its payload, without waiting. The
+    /// append must still be admitted.
+    pub(crate) fn hold(&self, header: &AppendHeader) -> Result<Admission, ShardError> {
+        let lease = || {
+            check::header(header)?;
+            let leased = self.engine(&header.at)?.lease(header.payload_len() as u64);
+            leased.map_err(|error| shard_error(header.at.volume, error))
+        };
+        lease().inspect_err(|error| self.refused(error))
     }
 
-    async fn admit_unmeasured(&self, header: AppendHeader) -> Result<AdmittedAppend, ShardError> {
+    /// Validates the header of an append, and leases memory for its payload unless that is `held`.
+    pub(crate) async fn admit(
+        &self,
+        header: AppendHeader,
+        held: Option<Admission>,
+    ) -> Result<AdmittedAppend, ShardError> {
+        let admitted = self.admit_unmeasured(header, held).await;
+        admitted.inspect_err(|error| self.refused(error))
+    }
+
+    async fn admit_unmeasured(
+        &self,
+        header: AppendHeader,
+        held: Option<Admission>,
+    ) -> Result<AdmittedAppend, ShardError> {
         check::header(&header)?;
         let engine = self.engine(&header.at)?;
         self.check_open(&header.at).await?;
         let admission = engine
-            .await_admission(header.payload_len() as u64)
+            .await_admission(header.payload_len() as u64, held)
             .await
             .map_err(|error| shard_error(header.at.volume, error))?;
         Ok(AdmittedAppend {

@@ -5,7 +5,7 @@
 //! pooled buffer that keeps it, and sends a whole message with one vectored write.
 
 use std::future::Future;
-use std::io::{self, IoSlice};
+use std::io::{self, Cursor, IoSlice};
 use std::pin::pin;
 
 use bytes::Bytes;
@@ -15,10 +15,13 @@ use http::StatusCode;
 use serde::de::DeserializeOwned;
 use tokio::io::{
     AsyncBufReadExt as _, AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, BufReader,
+    WriteHalf,
 };
+use tokio::time::error::Elapsed;
 
-use super::Checksum;
-use super::preamble::{self, Preamble};
+use super::preamble::{self, Preamble, Usage};
+use super::{Checksum, HEAD_MAX};
+use crate::api::append::AppendHeader;
 use crate::api::read::Verifier;
 use crate::pool::Buffer;
 
@@ -43,6 +46,39 @@ pub(crate) enum WireError {
     Io(#[from] io::Error),
 }
 
+impl WireError {
+    pub(crate) fn timed_out(_: Elapsed) -> Self {
+        Self::Io(io::ErrorKind::TimedOut.into())
+    }
+}
+
+/// A whole body. Both parts are empty if the message has none.
+#[derive(Default)]
+pub(crate) struct Body {
+    head: Bytes,
+    pub(crate) payload: Bytes,
+}
+
+impl Body {
+    /// Decodes the head.
+    pub(crate) fn head<T: DeserializeOwned>(&self) -> Result<T, WireError> {
+        decode(&self.head)
+    }
+
+    /// Verifies and decodes a body from [`super::checked`].
+    pub(crate) fn checked<T: DeserializeOwned>(&self) -> Result<T, WireError> {
+        if Checksum::of(&self.payload) != self.head()? {
+            let reason = "checksum mismatch after transfer".to_owned();
+            return Err(WireError::Malformed(reason));
+        }
+        decode(&self.payload)
+    }
+}
+
+fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, WireError> {
+    encoding::decode(bytes).map_err(|error| WireError::Malformed(error.to_string()))
+}
+
 fn end_of_stream() -> io::Error {
     io::ErrorKind::UnexpectedEof.into()
 }
@@ -55,7 +91,7 @@ pub(crate) struct Channel<S> {
     unread: usize,
 }
 
-impl<S: AsyncRead + AsyncWrite + Unpin> Channel<S> {
+impl<S: AsyncRead + Unpin> Channel<S> {
     pub(crate) fn new(stream: S) -> Self {
         Self {
             stream: BufReader::with_capacity(READ_AHEAD, stream),
@@ -116,6 +152,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Channel<S> {
 
     /// Reads and decodes a head of at most `most` bytes.
     pub(crate) async fn head<T: DeserializeOwned>(&mut self, most: usize) -> Result<T, WireError> {
+        decode(&self.encoded_head(most).await?)
+    }
+
+    async fn encoded_head(&mut self, most: usize) -> Result<Bytes, WireError> {
         let mut prefix = [0; 4];
         self.expect(prefix.len())?;
         self.fill(&mut prefix).await?;
@@ -124,8 +164,31 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Channel<S> {
             let reason = format!("header of {len} bytes exceeds {most}");
             return Err(WireError::Malformed(reason));
         }
-        let bytes = self.take(len).await?;
-        encoding::decode(&bytes).map_err(|error| WireError::Malformed(error.to_string()))
+        self.take(len).await
+    }
+
+    /// Reads a whole body, whose payload has at most `most` bytes.
+    pub(crate) async fn body(&mut self, most: usize) -> Result<Body, WireError> {
+        if self.unread == 0 {
+            return Ok(Body::default());
+        }
+        let head = self.encoded_head(HEAD_MAX).await?;
+        if self.unread > most {
+            let reason = "the response is longer than requested".to_owned();
+            return Err(WireError::Malformed(reason));
+        }
+        let payload = self.take(self.unread).await?;
+        Ok(Body { head, payload })
+    }
+
+    /// Reads the payload of an append, whose `header` has been validated.
+    pub(crate) async fn fragments(
+        &mut self,
+        header: &AppendHeader,
+    ) -> Result<Vec<Bytes>, WireError> {
+        let mut payload = self.take(header.payload_len()).await?;
+        let lens = header.fragments.iter().map(|fragment| fragment.len);
+        Ok(lens.map(|len| payload.split_to(len as usize)).collect())
     }
 
     /// Reads, verifies and decodes a body of at most `most` bytes from [`super::checked`].
@@ -137,13 +200,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Channel<S> {
             let reason = format!("body of {} bytes exceeds {most}", self.unread);
             return Err(WireError::Malformed(reason));
         }
-        let expected: Checksum = self.head(most).await?;
-        let bytes = self.take(self.unread).await?;
-        if Checksum::of(&bytes) != expected {
-            let reason = "checksum mismatch after transfer".to_owned();
-            return Err(WireError::Malformed(reason));
-        }
-        encoding::decode(&bytes).map_err(|error| WireError::Malformed(error.to_string()))
+        self.body(most).await?.checked()
     }
 
     /// Reads the next `len` bytes of the body into one buffer. The caller bounds `len`.
@@ -179,10 +236,20 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Channel<S> {
     }
 
     /// Returns whether `len` bytes arrived.
-    async fn skip(&mut self, len: usize) -> bool {
+    pub(crate) async fn skip(&mut self, len: usize) -> bool {
         let mut limited = (&mut self.stream).take(len as u64);
         let skipped = tokio::io::copy_buf(&mut limited, &mut tokio::io::sink()).await;
         skipped.is_ok_and(|skipped| skipped == len as u64)
+    }
+}
+
+impl<S: AsyncRead + AsyncWrite + Unpin> Channel<S> {
+    /// Separates the directions of a shared connection.
+    pub(crate) fn split(self) -> (Channel<impl AsyncRead + Unpin>, WriteHalf<S>) {
+        let ahead = Cursor::new(self.stream.buffer().to_vec());
+        let (reader, writer) = tokio::io::split(self.stream.into_inner());
+        let (unread, channel) = (self.unread, Channel::new(ahead.chain(reader)));
+        (Channel { unread, ..channel }, writer)
     }
 
     /// Ends the connection, and skips up to `most` bytes that the peer still sends. Unread bytes
@@ -201,7 +268,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Channel<S> {
         body: &[Bytes],
         closes: bool,
     ) -> Result<(), WireError> {
-        let preamble = preamble::request(target, authorization, length(body), closes);
+        let preamble =
+            preamble::request(target, authorization, length(body), Usage::Alone { closes });
         self.send(&preamble, body).await
     }
 
@@ -212,25 +280,33 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Channel<S> {
         body: &[Bytes],
         closes: bool,
     ) -> Result<(), WireError> {
-        let preamble = preamble::response(status, length(body), closes);
+        let preamble = preamble::response(status, length(body), Usage::Alone { closes });
         self.send(&preamble, body).await
     }
 
     async fn send(&mut self, preamble: &[u8], body: &[Bytes]) -> Result<(), WireError> {
         let parts = std::iter::once(preamble).chain(body.iter().map(|part| &part[..]));
-        let mut slices: Vec<IoSlice<'_>> = parts.map(IoSlice::new).collect();
-        let mut rest = &mut slices[..];
-        while !rest.is_empty() {
-            match self.stream.write_vectored(rest).await? {
-                0 => return Err(WireError::Io(io::ErrorKind::WriteZero.into())),
-                written => IoSlice::advance_slices(&mut rest, written),
-            }
-        }
-        Ok(self.stream.flush().await?)
+        send(&mut self.stream, parts).await
     }
 }
 
-fn length(body: &[Bytes]) -> usize {
+/// Sends `parts` with as few writes as the stream allows.
+pub(super) async fn send<'a>(
+    stream: &mut (impl AsyncWrite + Unpin),
+    parts: impl Iterator<Item = &'a [u8]>,
+) -> Result<(), WireError> {
+    let mut slices: Vec<IoSlice<'_>> = parts.map(IoSlice::new).collect();
+    let mut rest = &mut slices[..];
+    while !rest.is_empty() {
+        match stream.write_vectored(rest).await? {
+            0 => return Err(WireError::Io(io::ErrorKind::WriteZero.into())),
+            written => IoSlice::advance_slices(&mut rest, written),
+        }
+    }
+    Ok(stream.flush().await?)
+}
+
+pub(super) fn length(body: &[Bytes]) -> usize {
     body.iter().map(Bytes::len).sum()
 }
 

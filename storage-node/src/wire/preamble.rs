@@ -2,12 +2,15 @@
 //!
 //! Nodes and their clients delimit a body with one `Content-Length`. Every other way is rejected.
 
+use std::io::Write as _;
+use std::str::FromStr;
+
 use http::StatusCode;
 
 use super::WireError;
 use crate::api::read::Verifier;
 
-/// The maximum number of header fields. Nodes and their clients send at most five.
+/// The maximum number of header fields. Nodes and their clients send at most six.
 const FIELDS_MAX: usize = 32;
 
 /// The start line of a message.
@@ -19,6 +22,15 @@ pub(crate) enum Start<'a> {
     Response(u16),
 }
 
+/// How a message uses its connection.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Usage {
+    /// Alone, and whether the connection ends after the call.
+    Alone { closes: bool },
+    /// With others, as part of the call with this number.
+    Call(u64),
+}
+
 /// The parts of an HTTP header that the shard service uses.
 pub(crate) struct Preamble<'a> {
     pub(crate) start: Start<'a>,
@@ -28,6 +40,8 @@ pub(crate) struct Preamble<'a> {
     pub(crate) closes: bool,
     /// Set by `Verifier: receiver`, which a node of level 1 ignores.
     pub(crate) verifier: Verifier,
+    /// The number of the call, on a shared connection.
+    pub(crate) call: Option<u64>,
     /// The length of the body.
     pub(super) length: usize,
 }
@@ -58,7 +72,7 @@ impl<'a> Preamble<'a> {
             _ => return Err(malformed("header")),
         };
         let (mut authorization, mut length, mut closes) = (None, None, version != Some(1));
-        let mut verifier = Verifier::Node;
+        let (mut verifier, mut call) = (Verifier::Node, None);
         for &httparse::Header { name, value } in &*fields {
             if name.eq_ignore_ascii_case("content-length") {
                 let value = number(value).filter(|_| length.is_none());
@@ -70,6 +84,8 @@ impl<'a> Preamble<'a> {
                 closes |= options.any(|option| option.trim_ascii().eq_ignore_ascii_case(b"close"));
             } else if name.eq_ignore_ascii_case("verifier") && value == b"receiver" {
                 verifier = Verifier::Receiver;
+            } else if name.eq_ignore_ascii_case("call") {
+                call = Some(number(value).ok_or_else(|| malformed("Call"))?);
             } else if name.eq_ignore_ascii_case("transfer-encoding") {
                 return Err(malformed("Transfer-Encoding"));
             }
@@ -79,6 +95,7 @@ impl<'a> Preamble<'a> {
             authorization: authorization.unwrap_or_default(),
             closes,
             verifier,
+            call,
             length: length.unwrap_or(0),
         })
     }
@@ -92,7 +109,7 @@ impl<'a> Preamble<'a> {
     }
 }
 
-fn number(digits: &[u8]) -> Option<usize> {
+fn number<T: FromStr>(digits: &[u8]) -> Option<T> {
     let digits = str::from_utf8(digits).ok()?;
     digits.parse().ok().filter(|_| !digits.starts_with('+'))
 }
@@ -102,7 +119,7 @@ pub(super) fn request(
     (host, path, verifier): (&str, &str, Verifier),
     authorization: &[u8],
     length: usize,
-    closes: bool,
+    usage: Usage,
 ) -> Vec<u8> {
     let parts: [&[u8]; 7] = [
         b"POST ",
@@ -116,28 +133,30 @@ pub(super) fn request(
             Verifier::Receiver => b"\r\nverifier: receiver",
         },
     ];
-    assemble(&parts, Some(length), closes)
+    assemble(&parts, Some(length), usage)
 }
 
 /// Formats the header of a response.
-pub(super) fn response(status: StatusCode, length: usize, closes: bool) -> Vec<u8> {
+pub(super) fn response(status: StatusCode, length: usize, usage: Usage) -> Vec<u8> {
     let reason = status.canonical_reason().unwrap_or_default().as_bytes();
     let parts = [b"HTTP/1.1 ", status.as_str().as_bytes(), b" ", reason];
     let length = (status != StatusCode::NO_CONTENT).then_some(length);
-    assemble(&parts, length, closes)
+    assemble(&parts, length, usage)
 }
 
-fn assemble(parts: &[&[u8]], length: Option<usize>, closes: bool) -> Vec<u8> {
+fn assemble(parts: &[&[u8]], length: Option<usize>, usage: Usage) -> Vec<u8> {
     let mut text = Vec::with_capacity(256);
     for part in parts {
         text.extend_from_slice(part);
     }
-    if closes {
-        text.extend_from_slice(b"\r\nconnection: close");
-    }
+    // Writing to a vector cannot fail.
+    let _ = match usage {
+        Usage::Alone { closes: false } => Ok(()),
+        Usage::Alone { closes: true } => text.write_all(b"\r\nconnection: close"),
+        Usage::Call(number) => write!(text, "\r\ncall: {number}"),
+    };
     if let Some(length) = length {
-        text.extend_from_slice(b"\r\ncontent-length: ");
-        text.extend_from_slice(length.to_string().as_bytes());
+        let _ = write!(text, "\r\ncontent-length: {length}");
     }
     text.extend_from_slice(b"\r\n\r\n");
     text

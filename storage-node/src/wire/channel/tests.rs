@@ -6,7 +6,7 @@ use proptest::prelude::*;
 use tokio::io::ReadBuf;
 
 use super::*;
-use crate::wire::{Start, head};
+use crate::wire::{Outbox, Start, head};
 
 /// A peer that delivers its input in pieces, and records how the channel reads and writes.
 #[derive(Default)]
@@ -128,6 +128,30 @@ async fn a_payload_takes_one_write_and_is_read_into_its_final_buffer() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_calls_of_a_batch_take_one_write_and_keep_their_numbers() {
+    let (mut outbox, mut peer) = (
+        Outbox::default(),
+        channel("", usize::MAX).stream.into_inner(),
+    );
+    for number in [7, u64::MAX] {
+        outbox.response(number, StatusCode::OK, vec![head(&number), payload(100)]);
+    }
+    outbox.send(&mut peer).await.unwrap();
+    assert_eq!(peer.writes.len(), 1);
+    let mut whole = channel(peer.writes.concat(), 150);
+    assert_eq!(whole.receive().await.unwrap().call, Some(7));
+    // The split keeps the bytes that were read ahead.
+    let (mut receiver, _writer) = whole.split();
+    let body = receiver.body(100).await.unwrap();
+    assert_eq!(
+        (body.head::<u64>().unwrap(), body.payload),
+        (7, payload(100))
+    );
+    assert_eq!(receiver.receive().await.unwrap().call, Some(u64::MAX));
+    assert!(receiver.body(99).await.is_err());
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_message_that_is_cut_short_is_an_error_and_never_a_clean_close() {
     let message = sent(&payload(POOLED_MIN), usize::MAX).await.concat();
     for len in (1..200).chain([message.len() - 1]) {
@@ -159,6 +183,7 @@ async fn ambiguous_framing_and_other_protocols_are_refused() {
         "content-length: -1",
         "content-length: 99999999999999999999999",
         "content-length : 1",
+        "call: -1",
         " folded: line",
         "no colon",
     ];
@@ -210,7 +235,8 @@ proptest! {
 async fn a_checked_body_is_rejected_if_any_bit_changes_or_if_it_is_too_large() {
     let body = crate::wire::checked(&"1,a\n".to_owned()).concat();
     let receive = async |body: Vec<u8>, most| {
-        let preamble = preamble::response(StatusCode::OK, body.len(), false);
+        let preamble =
+            preamble::response(StatusCode::OK, body.len(), Usage::Alone { closes: false });
         let mut channel = channel([preamble, body].concat(), 7);
         channel.receive().await.unwrap();
         channel.checked::<String>(most).await.ok()
