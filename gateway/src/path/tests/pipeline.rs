@@ -2,13 +2,14 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::Poll;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use enfilade_core::api::record::Place;
 use enfilade_core::env::Env;
-use enfilade_core::testing::{eventually, fast_forward};
+use enfilade_core::testing::eventually;
 use enfilade_placement::EnclosureId;
 use enfilade_storage_node::api::append::{AppendAck, AppendRequest};
 use enfilade_storage_node::api::error::ShardError;
@@ -206,24 +207,22 @@ async fn a_run_waits_for_its_turn_and_keeps_its_length() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_client_that_stalls_within_a_run_or_before_its_end_gives_up_its_turn() {
+async fn a_body_holds_no_turn_while_it_waits_for_its_client() {
     let (cluster, _gate) = gated(1000 * STRIPE).await;
     let turns = &cluster.path.inner.write_turns;
-    // The turn must not expire before the test has seen it taken.
-    fast_forward();
-    for stripes in [2, 7, 8] {
-        let sent = pieces(&noise(stripes * DATA, 1), 50_000).chain(stream::pending());
+    for stripes in [1, 2, 7, 8] {
+        let waits = CancellationToken::new();
+        let signal = waits.clone();
+        let stall = stream::poll_fn(move |_| {
+            signal.cancel();
+            Poll::Pending
+        });
+        let sent = pieces(&noise(stripes * DATA, 1), 50_000).chain(stall);
         let mut body = cluster.body("key", sent.boxed());
         body.len = Some(8 * DATA as u64);
-        let watch = async {
-            while turns.admit(1, 1).now_or_never().is_some() {
-                tokio::task::yield_now().await;
-            }
-            tokio::time::timeout(Duration::from_secs(240), turns.admit(1, 1)).await
-        };
+        let watch = waits.cancelled().map(|()| turns.admit(1, 1).now_or_never());
         tokio::select! {
-            biased;
-            turn = watch => assert!(turn.is_ok(), "{stripes}"),
+            turn = watch => assert!(turn.is_some(), "{stripes}"),
             _ = cluster.path.write(body) => panic!("the body ended"),
         }
     }

@@ -24,7 +24,7 @@ use super::run::{Padded, Run, Stripe};
 use super::source::{FillOutcome, Source};
 use super::space;
 use super::window::{Window, ended_early};
-use crate::path::admission::{TURN_MAX, Turn};
+use crate::path::admission::Turn;
 use crate::path::budget::{CONTENDED_PATIENCE, Lease, Share};
 use crate::path::digest::crc::Crcs;
 use crate::path::settings::PathSettings;
@@ -152,7 +152,6 @@ struct OpenRun {
     capacity: usize,
     volume: Option<VolumeId>,
     stripes: Vec<Encoding>,
-    turn: Option<Turn>,
 }
 
 /// A stripe and the CRCs of its data.
@@ -177,15 +176,10 @@ impl Assembler {
             capacity,
             volume: None,
             stripes,
-            turn: None,
         };
         let clock = Arc::clone(&self.inner.env.clock);
-        let mut slow_at = clock.now() + self.inner.settings.run_fill_time;
-        let mut admitted = clock.now();
+        let slow_at = clock.now() + self.inner.settings.run_fill_time;
         while open.stripes.len() < open.capacity && !self.source.is_ended() {
-            if clock.now() >= admitted + TURN_MAX {
-                open.turn = None;
-            }
             let want = self.want(&open);
             let until = slow_at
                 .min(clock.now() + CONTENDED_PATIENCE)
@@ -196,7 +190,6 @@ impl Assembler {
                 }
                 let is_slow = clock.now() >= slow_at || self.source.is_paused();
                 if is_slow || self.inner.write_budget.is_contended() {
-                    open.turn = None;
                     self.slow_down(&open.lease);
                     break;
                 }
@@ -207,13 +200,6 @@ impl Assembler {
             }
             if !self.partial.is_empty() {
                 self.close_stripe(&mut open, window).await?;
-                // The first stripe precedes the turn, so a client that sends nothing takes none.
-                if open.stripes.len() == 1 && open.capacity > 1 && !self.source.is_ended() {
-                    let asked = clock.now();
-                    open.turn = Some(self.turn(open.capacity).await);
-                    admitted = clock.now();
-                    slow_at += admitted.saturating_sub(asked);
-                }
             }
         }
         self.close_run(open).await
@@ -496,11 +482,11 @@ impl Assembler {
         };
         let parity = self.profile.m() as u64 * run.member_bytes();
         run.lease.shrink_to(parity);
-        let turn = match (open.turn, run.stripes.len()) {
+        // Only a complete run takes a turn, so no turn waits for a client.
+        let turn = match run.stripes.len() {
             // The stripes of a crowd of slow bodies would overflow the queues of the drives.
-            (_, 1) if !self.was_slow => None,
-            (None, stripes) => Some(self.turn(stripes).await),
-            (turn, _) => turn,
+            1 if !self.was_slow => None,
+            stripes => Some(self.turn(stripes).await),
         };
         Ok(AssemblyStep::Run(run, turn))
     }
