@@ -202,7 +202,7 @@ impl Default for KeeperSettings {
             garbage_grace: Duration::from_millis(GARBAGE_GRACE_MS),
             retired: Duration::from_secs(300),
             splits: Duration::from_secs(30),
-            // About 50 million objects: partitions are few and large.
+            // About 34 million objects: partitions are few and large.
             split_size: 16 << 30,
             // A quarter of the throughput of a three-replica group (docs/reference/performance.md).
             split_load: 5_000,

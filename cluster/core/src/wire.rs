@@ -310,7 +310,7 @@ pub struct Peers {
     announcement: OnceLock<HeaderValue>,
     first_topology: Once,
     renumbered: AtomicBool,
-    channels: Mutex<BTreeMap<(EnclosureId, Lane), Dialed>>,
+    channels: Mutex<BTreeMap<(EnclosureId, Lane, usize), Dialed>>,
 }
 
 impl Peers {
@@ -411,13 +411,23 @@ impl Peers {
     /// A client for a peer.
     #[doc(hidden)]
     pub fn client(&self, peer: EnclosureId, lane: Lane) -> Result<GrpcClient<Link>, String> {
+        self.client_on(peer, lane, 0)
+    }
+
+    /// A client on the connection with this `number` of a lane.
+    pub(crate) fn client_on(
+        &self,
+        peer: EnclosureId,
+        lane: Lane,
+        number: usize,
+    ) -> Result<GrpcClient<Link>, String> {
         let address = self
             .address(peer)
             .ok_or_else(|| format!("no address is known for enclosure {peer}"))?;
         let tls = self.identity.tls();
         let protocol = tls.map_or(Protocol::Plaintext, PeerTls::protocol);
         let mut channels = self.channels.lock();
-        let channel = match channels.get(&(peer, lane)) {
+        let channel = match channels.get(&(peer, lane, number)) {
             Some((at, used, channel)) if *at == address && *used == protocol => channel.clone(),
             // Requests in flight keep the previous channel open until they end.
             _ => {
@@ -426,7 +436,10 @@ impl Peers {
                     None => (self.dial)(&address),
                 };
                 let channel = channel.map_err(|error| error.to_string())?;
-                channels.insert((peer, lane), (address.clone(), protocol, channel.clone()));
+                channels.insert(
+                    (peer, lane, number),
+                    (address.clone(), protocol, channel.clone()),
+                );
                 channel
             }
         };
@@ -449,6 +462,23 @@ mod tests {
     fn identity(cluster: u128, incarnation: u32, credential: &str) -> Identity {
         let (cluster, incarnation) = (ClusterId::new(cluster), Incarnation::new(incarnation));
         Identity::new(cluster, incarnation, credential).unwrap()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn each_connection_of_a_lane_is_dialed_once() {
+        let (dials, peer) = (Arc::new(Mutex::new(0)), EnclosureId::new(1));
+        let counter = Arc::clone(&dials);
+        let dial: Dial = Arc::new(move |address| {
+            *counter.lock() += 1;
+            dial_tcp()(address)
+        });
+        let addresses = BTreeMap::from([(peer, "127.0.0.1:1".to_owned())]);
+        let peers = Peers::new(identity(1, 1, "secret"), addresses, dial);
+        peers.client(peer, Lane::Calls).unwrap();
+        for number in [0, 1, 2, 1, 0] {
+            peers.client_on(peer, Lane::Calls, number).unwrap();
+        }
+        assert_eq!(*dials.lock(), 3);
     }
 
     #[test]

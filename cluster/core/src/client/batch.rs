@@ -6,7 +6,8 @@
 //! only writes of one group, so no request waits for a commit or a quorum that it does not need.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use enfilade_placement::{EnclosureId, PartitionId};
@@ -20,6 +21,7 @@ use crate::api::command::PartitionCommand;
 use crate::api::encoding::encoded_len;
 use crate::api::level::Level;
 use crate::call::{Answer, Call};
+use crate::env::is_simulated;
 use crate::wire::Peers;
 
 /// Messages in flight per queue, not counting full batches. With two, the leader has work while
@@ -32,6 +34,12 @@ const BATCH_CALLS_MAX: usize = 16;
 
 /// A larger request is always sent alone.
 const CALL_BYTES_MAX: usize = 128 << 10;
+
+/// The connections to one leader that batches use in turn. The task of a connection does up to a
+/// twelfth of the work of a small request, so one would limit a process with many cores.
+static CONNECTIONS: LazyLock<usize> = LazyLock::new(|| {
+    std::thread::available_parallelism().map_or(1, |cores| (cores.get() / 4).clamp(1, 8))
+});
 
 /// The queues of a client, by replica, group and whether their requests write.
 #[derive(Default)]
@@ -56,7 +64,7 @@ impl Batcher {
         if let Ok(_slot) = queue.slots.try_acquire() {
             return alone().await;
         }
-        let client = remote::connect(peers, replica, call)?;
+        let client = remote::connect(peers, replica, call, queue.next_connection())?;
         let identity = peers.identity().clone();
         let send = move |calls| remote::call_batch(client, identity, calls, limit);
         match tokio::time::timeout(limit, queue.join(call.clone(), send)).await {
@@ -92,6 +100,8 @@ struct Queue {
     /// One permit for each message that may be in flight.
     slots: Semaphore,
     next: Mutex<NextBatch>,
+    /// The number of requests that have joined a batch.
+    joined: AtomicUsize,
 }
 
 #[derive(Default)]
@@ -106,11 +116,19 @@ impl Default for Queue {
         Self {
             slots: Semaphore::new(MESSAGES_MAX),
             next: Mutex::default(),
+            joined: AtomicUsize::new(0),
         }
     }
 }
 
 impl Queue {
+    /// The connection of the next request, which changes once for each full batch.
+    fn next_connection(&self) -> usize {
+        // A seed must replay alike on every machine.
+        let connections = if is_simulated() { 2 } else { *CONNECTIONS };
+        self.joined.fetch_add(1, Ordering::Relaxed) / BATCH_CALLS_MAX % connections
+    }
+
     /// Adds a request to the next batch. The `send` of some caller sends that batch, in a task of
     /// its own, so that no caller's cancellation affects the others.
     fn join<S, F>(self: &Arc<Self>, call: Call, send: S) -> oneshot::Receiver<Result<Answer>>

@@ -65,7 +65,7 @@ pub async fn call_replica(
     call: &Call,
     limit: Duration,
 ) -> Result<Answer> {
-    let (mut client, identity) = (connect(peers, replica, call)?, peers.identity());
+    let (mut client, identity) = (connect(peers, replica, call, 0)?, peers.identity());
     let response = client.call(request(identity, call, call, limit));
     receive::<Result<Answer>>(identity, call, response, limit).await?
 }
@@ -90,10 +90,11 @@ pub(super) fn connect(
     peers: &Peers,
     replica: EnclosureId,
     call: &Call,
+    connection: usize,
 ) -> Result<GrpcClient<Link>> {
     let allowed = peers.identity().levels().allow(call.name(), call.since());
     allowed.map_err(|error| MetadataError::Invalid(error.to_string()))?;
-    let client = peers.client(replica, Lane::Calls);
+    let client = peers.client_on(replica, Lane::Calls, connection);
     client.map_err(MetadataError::Unavailable)
 }
 
