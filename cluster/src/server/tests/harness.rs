@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -38,6 +39,9 @@ pub(super) struct Cluster {
     /// What processes know when they start.
     known: BTreeMap<EnclosureId, String>,
     running: BTreeMap<u32, Running>,
+    /// Each start gets another seed. A replica that repeated the request ids of its earlier run
+    /// would get their stored results, and its commands would not be applied.
+    starts: AtomicU64,
     pub(super) tune: fn(&mut Settings),
     /// The level that processes and clients can do that start from now on.
     pub(super) newest: Level,
@@ -121,6 +125,7 @@ impl Cluster {
             addresses,
             known: BTreeMap::new(),
             running: BTreeMap::new(),
+            starts: AtomicU64::new(0),
             tune,
             newest,
         };
@@ -168,7 +173,7 @@ impl Cluster {
                 id: EnclosureId::new(id),
                 address: address.to_owned(),
             };
-            let env = Env::seeded(u64::from(id));
+            let env = Env::seeded(self.starts.fetch_add(1, Ordering::Relaxed));
             match MetadataService::start(settings, replica, peers, env).await {
                 // Tasks of the one before it still let go of the folder.
                 Err(error) if read::report(&error).contains("is in use") => Err(error),
