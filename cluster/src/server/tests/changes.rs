@@ -1,5 +1,6 @@
 //! Restores from saved changes, in which the nodes load the partitions (PROTOCOLS 9).
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,12 +8,14 @@ use std::time::Duration;
 use enfilade_core::backup::changes::{Chain, Kind};
 use enfilade_core::testing::{check, until};
 use enfilade_placement::{BucketId, DriveId, EnclosureId, PartitionId};
+use parking_lot::Mutex;
 use tempfile::TempDir;
 
 use super::backup::{bytes, key, write_all};
 use super::harness::{Cluster, bucket, get};
 use super::replicas::view;
 use super::splits::split;
+use crate::api::MetadataClient as _;
 use crate::backup::{BackupError, BasePolicy, ChainDrive, Recorder, SavedRoot, load, write};
 use crate::env::Env;
 
@@ -99,16 +102,28 @@ impl Drives {
         for id in &ids {
             cluster.revive(*id).await;
         }
+        let results = Mutex::new(BTreeMap::new());
         let loads = cluster.services().map(async |(id, service)| {
             until("a node has loaded", async || {
-                load(service, vec![self.backups(id)], &|| false).await
+                let result = load(service, vec![self.backups(id)], &|| false).await;
+                results.lock().insert(id, format!("{result:?}"));
+                result
             })
             .await;
         });
         let loads = futures::future::join_all(loads);
-        tokio::time::timeout(Duration::from_secs(120), loads)
-            .await
-            .unwrap();
+        let loaded = tokio::time::timeout(Duration::from_secs(120), loads).await;
+        if loaded.is_err() {
+            let groups = Vec::from_iter(cluster.services().flat_map(|(id, service)| {
+                let all = service.groups().all().into_iter();
+                all.map(move |group| format!("{id}: {} {}", group.id, group.metrics()))
+            }));
+            let files = |chain: Chain| format!("{} {:?}", chain.folder.display(), chain.files());
+            let chains = Chain::find(self.folder.path(), 4).into_iter().map(files);
+            let (chains, results) = (Vec::from_iter(chains), results.into_inner());
+            let loading = cluster.client().loading().await;
+            panic!("the restore hangs: {results:#?}\n{loading:?}\n{groups:#?}\n{chains:#?}");
+        }
     }
 }
 
