@@ -9,7 +9,7 @@ use enfilade_core::env::Env;
 use enfilade_gateway::jobs::{self, JobSpec};
 use enfilade_host::settings::NodeConfig;
 use enfilade_host::signals::StopReason;
-use enfilade_placement::VolumeId;
+use enfilade_placement::{ClusterId, VolumeId};
 use enfilade_storage_node::agent::DriveSpec;
 use tokio_util::sync::CancellationToken;
 
@@ -44,6 +44,13 @@ pub async fn node(
     process::serve(config, Some(drives), false, stop).await
 }
 
+fn replacing(cluster: ClusterId) -> restore::Consent {
+    restore::Consent {
+        replace: Some(cluster),
+        lost_stubs: false,
+    }
+}
+
 /// Replaces the metadata of a stopped node by the changes that it has saved on some drives.
 ///
 /// # Errors
@@ -53,7 +60,7 @@ pub async fn roll_forward(config: &NodeConfig, drives: &[std::path::PathBuf]) ->
         config.read_token()?.cluster,
         restore::Saved::Changes(None, u64::MAX),
     );
-    restore::node((from, drives), config, Some(cluster))
+    restore::node((from, drives), config, replacing(cluster))
         .await
         .map(drop)
 }
@@ -64,9 +71,13 @@ pub async fn roll_forward(config: &NodeConfig, drives: &[std::path::PathBuf]) ->
 /// When the command would fail.
 pub async fn restore(backup: &Path, config: &NodeConfig) -> Result<()> {
     let cluster = config.read_token()?.cluster;
-    restore::node((restore::Saved::Full(backup), &[]), config, Some(cluster))
-        .await
-        .map(drop)
+    restore::node(
+        (restore::Saved::Full(backup), &[]),
+        config,
+        replacing(cluster),
+    )
+    .await
+    .map(drop)
 }
 
 /// Starts a merge in the cluster of a process, which would wait for many sparse volumes. Returns

@@ -1,5 +1,7 @@
 //! `enfilade meta restore`: offline restore of a cluster's metadata from a backup (PROTOCOLS 9).
 
+mod stubs;
+
 use std::path::Path;
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
@@ -54,6 +56,10 @@ pub(crate) struct RestoreArgs {
     /// Id of the cluster whose existing metadata may be replaced; required if any exists.
     #[arg(long, value_name = "CLUSTER")]
     pub(crate) replace: Option<ClusterId>,
+    /// Restores a state that is not the newest although NAS volumes may have no other copy of newer
+    /// files.
+    #[arg(long)]
+    pub(crate) allow_lost_stubs: bool,
     /// Prints JSON.
     #[arg(long)]
     pub(crate) json: bool,
@@ -75,6 +81,15 @@ pub(crate) enum Saved<'a> {
     Changes(Option<&'a Path>, u64),
 }
 
+/// What the operator has agreed to lose.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Consent {
+    /// The cluster whose existing metadata may be replaced.
+    pub(crate) replace: Option<ClusterId>,
+    /// Whether NAS volumes may lose the versions of their stubs.
+    pub(crate) lost_stubs: bool,
+}
+
 /// Restores an embedded cluster, or the cluster of a node's configuration.
 ///
 /// # Errors
@@ -92,12 +107,16 @@ pub(crate) async fn run(args: &RestoreArgs) -> Result<()> {
         Some(folder) if !args.latest => Saved::Full(folder),
         folder => Saved::Changes(folder, until_ms.transpose()?.unwrap_or(u64::MAX)),
     };
+    let consent = Consent {
+        replace: args.replace,
+        lost_stubs: args.allow_lost_stubs,
+    };
     let ((made, saved_ms), next) = match &args.config {
         Some(config) => {
             let config = NodeConfig::load(config)?;
             let owner = Owner::of(&config);
             let drives = backups::drive_folders(&config);
-            let made = node((from, &drives), &config, args.replace).await;
+            let made = node((from, &drives), &config, consent).await;
             // A restore that fails may have written files too.
             let handed = owner.map_or(Ok(()), |owner| hand_over(&owner, &config));
             let made = made?;
@@ -107,7 +126,7 @@ pub(crate) async fn run(args: &RestoreArgs) -> Result<()> {
             (made, next)
         }
         None => {
-            let made = up::restore::restore(from, &args.data, args.replace)?;
+            let made = up::restore::restore(from, &args.data, consent)?;
             (made, "start it with `enfilade up`")
         }
     };
@@ -148,7 +167,7 @@ fn hand_over(owner: &Owner, config: &NodeConfig) -> Result<()> {
 pub(crate) async fn node(
     from: (Saved<'_>, &[PathBuf]),
     config: &NodeConfig,
-    replace: Option<ClusterId>,
+    consent: Consent,
 ) -> Result<(Restored, u64)> {
     let token = config.read_token()?;
     let settings = config.meta.as_ref();
@@ -171,10 +190,10 @@ pub(crate) async fn node(
         );
     }
     let used = incarnation::is_used(&settings.folder).then_some(settings.folder.as_path());
-    check_replace(token.cluster, used, replace)?;
+    check_replace(token.cluster, used, consent.replace)?;
     let [_, address, _] = config.addresses()?;
     let place = (settings.folder.as_path(), id, address);
-    let (made, saved_ms) = make(from, token.cluster, identity.incarnation, place)?;
+    let (made, saved_ms) = make(from, (token.cluster, identity.incarnation), place, consent)?;
     let new = Identity {
         incarnation: made.incarnation,
         meta: true,
@@ -239,12 +258,13 @@ fn check_kind(from: Saved<'_>) -> Result<()> {
 /// every known one. Also returns the Unix time of the restored state, in milliseconds.
 ///
 /// # Errors
-/// When the backup is corrupt or belongs to another cluster. The staging folder is removed.
+/// When the backup is corrupt, belongs to another cluster or is too old for a NAS volume. The
+/// staging folder is removed.
 pub(crate) fn make(
     (from, drives): (Saved<'_>, &[PathBuf]),
-    cluster: ClusterId,
-    known: Incarnation,
+    (cluster, known): (ClusterId, Incarnation),
     (meta, enclosure, address): (&Path, EnclosureId, String),
+    consent: Consent,
 ) -> Result<(Restored, u64)> {
     check_kind(from)?;
     let (folder, root) = match from {
@@ -273,10 +293,11 @@ pub(crate) fn make(
             (folder, Some(root))
         }
     };
-    let (found, saved, saved_ms) = match &root {
-        Some(root) => (root.cluster, root.incarnation, root.saved_ms),
-        None => backup::manifest(folder).map(|one| (one.cluster, one.incarnation, one.begun_ms))?,
+    let source = match &root {
+        Some(root) => root.clone(),
+        None => SavedRoot::of_manifest(folder, backup::manifest(folder)?)?,
     };
+    let (found, saved, saved_ms) = (source.cluster, source.incarnation, source.saved_ms);
     ensure!(
         found == cluster,
         "{} is a backup of cluster {found}, but this is cluster {cluster}",
@@ -300,14 +321,17 @@ pub(crate) fn make(
         address,
         incarnation,
     };
-    let made = match &root {
-        Some(root) => root.restore(&target),
-        None => backup::restore(folder, &target),
+    let checked = match consent.lost_stubs {
+        true => Ok(()),
+        false => stubs::check(&source, drives, &staging),
     };
-    made.map(|made| (made, saved_ms)).map_err(|error| {
+    let made = checked.and_then(|()| match &root {
+        Some(root) => Ok(root.restore(&target)?),
+        None => Ok(backup::restore(folder, &target)?),
+    });
+    made.map(|made| (made, saved_ms)).inspect_err(|_| {
         // Best effort: a leftover staging folder is harmless.
         let _ = std::fs::remove_dir_all(&staging);
-        error.into()
     })
 }
 
@@ -338,7 +362,12 @@ mod tests {
         let chain = folder.path().join("changes/1/0");
         let error = |from| {
             let place = (meta.as_path(), EnclosureId::new(1), String::new());
-            let made = make((from, &[]), ClusterId::new(1), Incarnation::new(1), place);
+            let made = make(
+                (from, &[]),
+                (ClusterId::new(1), Incarnation::new(1)),
+                place,
+                Consent::default(),
+            );
             made.unwrap_err().to_string()
         };
         assert!(error(Saved::Full(folder.path())).contains("holds no backup"));

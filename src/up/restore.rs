@@ -9,10 +9,9 @@ use enfilade_host::files;
 use enfilade_host::layout::Layout;
 use enfilade_host::lock::{FolderLock, refuse_survivors};
 use enfilade_host::settings::NodeConfig;
-use enfilade_placement::ClusterId;
 
 use crate::role::identity::Identity;
-use crate::role::restore::Saved;
+use crate::role::restore::{Consent, Saved};
 use crate::role::{incarnation, restore};
 use crate::up::copies;
 use crate::up::description::{Description, Member};
@@ -23,11 +22,7 @@ use crate::up::description::{Description, Member};
 /// # Errors
 /// When the cluster is running, metadata exists and `--replace` is absent, or the backup is corrupt
 /// or belongs to another cluster.
-pub(crate) fn restore(
-    from: Saved<'_>,
-    data: &Path,
-    named: Option<ClusterId>,
-) -> Result<(Restored, u64)> {
+pub(crate) fn restore(from: Saved<'_>, data: &Path, consent: Consent) -> Result<(Restored, u64)> {
     let layout = Layout::new(data);
     ensure!(
         layout.description().exists(),
@@ -49,7 +44,7 @@ pub(crate) fn restore(
         .iter()
         .map(|member| layout.meta(member.id));
     let used = metas.find(|meta| incarnation::is_used(meta));
-    restore::check_replace(description.cluster, used.as_deref(), named)?;
+    restore::check_replace(description.cluster, used.as_deref(), consent.replace)?;
     let first = description
         .members
         .first()
@@ -65,8 +60,12 @@ pub(crate) fn restore(
     let meta = layout.meta(first.id);
     let place = (meta.as_path(), first.id, address);
     let from = (from, &description.drive_folders(&layout)[..]);
-    let (made, saved_ms) =
-        restore::make(from, description.cluster, description.incarnation, place)?;
+    let (made, saved_ms) = restore::make(
+        from,
+        (description.cluster, description.incarnation),
+        place,
+        consent,
+    )?;
     // This is the commit point: after a crash, the next start completes the remaining steps.
     description.incarnation = made.incarnation;
     description.write(&layout)?;
@@ -141,7 +140,7 @@ mod tests {
     fn a_folder_without_a_cluster_or_with_metadata_is_refused() {
         let folder = tempfile::tempdir().unwrap();
         let data = folder.path().join("data");
-        let error = restore(Saved::Full(folder.path()), &data, None)
+        let error = restore(Saved::Full(folder.path()), &data, Consent::default())
             .unwrap_err()
             .to_string();
         assert!(error.contains("holds no cluster"), "{error}");
@@ -151,7 +150,7 @@ mod tests {
         cluster(&layout, false);
         let meta = layout.meta(EnclosureId::new(1));
         fs::create_dir_all(meta.join("db")).unwrap();
-        let error = restore(Saved::Full(folder.path()), &data, None)
+        let error = restore(Saved::Full(folder.path()), &data, Consent::default())
             .unwrap_err()
             .to_string();
         assert!(error.contains("--replace"), "{error}");

@@ -1,11 +1,14 @@
 //! Restores from saved changes.
 
 use std::path::{Path, PathBuf};
-use std::time::Instant;
+use std::time::{Instant, SystemTime};
 
+use enfilade_admin::client::AdminClient;
 use enfilade_core::testing::eventually;
+use enfilade_host::credentials::RootCredentials;
+use serde_json::{Value, json};
 
-use crate::cluster::{Cluster, bytes, run};
+use crate::cluster::{Cluster, PASSWORD, USER, bytes, run};
 use crate::objects::{get, put};
 use crate::restore::until_told;
 
@@ -24,12 +27,16 @@ fn body(number: u64) -> Vec<u8> {
     )
 }
 
-/// Removes every replica, and runs `meta restore`. Returns its warnings.
-async fn begin_restore(cluster: &Cluster, from: &[&str]) -> String {
-    let data = cluster.data();
+fn lose_replicas(data: &Path) {
     for enclosure in std::fs::read_dir(data.join("enclosures")).unwrap() {
         let _ = std::fs::remove_dir_all(enclosure.unwrap().path().join("meta"));
     }
+}
+
+/// Removes every replica, and runs `meta restore`. Returns its warnings.
+async fn begin_restore(cluster: &Cluster, from: &[&str]) -> String {
+    let data = cluster.data();
+    lose_replicas(&data);
     let order = [&["meta", "restore", "--data", data.to_str().unwrap()], from].concat();
     let restored = run(&order).await;
     let warnings = String::from_utf8_lossy(&restored.stderr).into_owned();
@@ -120,6 +127,59 @@ async fn a_full_cluster_saves_its_changes_also_after_a_restore() {
         assert!(get(&cluster.client(), BUCKET, key).await == body(0));
     }
     cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_cluster_with_a_nas_volume_goes_back_in_time_only_with_consent() {
+    let mut cluster = Cluster::start(&SMALL).await;
+    let paths = ["before", "after"].map(|name| cluster.data().with_file_name(name));
+    let [before, after] = paths.each_ref().map(|path| path.to_str().unwrap());
+    cluster.admin(&["meta", "backup", before]).await.unwrap();
+    let root = RootCredentials {
+        user: USER.to_owned(),
+        password: PASSWORD.to_owned(),
+    };
+    let admin = AdminClient::new(&format!("http://{}", cluster.admin), &root).unwrap();
+    let volume = json!({"volume": 1, "epoch": 1, "user": "nas", "attached": true});
+    let path = format!("buckets/{BUCKET}/nas");
+    admin.post::<Value>(&path, &volume).await.unwrap();
+    cluster.admin(&["meta", "backup", after]).await.unwrap();
+    until_saved(&cluster).await;
+    let time = humantime::format_rfc3339_millis(SystemTime::now()).to_string();
+    let client = cluster.client();
+    client.create_bucket().bucket("later").send().await.unwrap();
+    put(&client, "later", "stub", &body(1)).await;
+    until_saved(&cluster).await;
+    cluster.kill_all().await;
+
+    let data = cluster.data();
+    let refusal = async |from: &[&str]| {
+        lose_replicas(&data);
+        let order = [&["meta", "restore", "--data", data.to_str().unwrap()], from].concat();
+        let refused = run(&order).await;
+        let error = String::from_utf8_lossy(&refused.stderr).into_owned();
+        assert!(!refused.status.success(), "{from:?}");
+        assert!(
+            error.contains(BUCKET) && error.contains("--allow-lost-stubs"),
+            "{error}"
+        );
+        error
+    };
+    let until = ["--latest", "--until", &time];
+    for from in [&[before][..], &[after], &[after, "--spread"], &until] {
+        let error = refusal(from).await;
+        assert!(error.contains("Restore with --latest"), "{error}");
+    }
+    restore(&mut cluster, &["--latest"]).await;
+    assert!(get(&cluster.client(), "later", "stub").await == body(1));
+    cluster.kill_all().await;
+
+    for enclosure in 1..=4 {
+        let saved = data.join(format!("enclosures/{enclosure}/drives/0/meta-backups"));
+        let _ = std::fs::remove_dir_all(saved);
+    }
+    assert!(refusal(&[after]).await.contains("no backups to compare"));
+    begin_restore(&cluster, &[after, "--allow-lost-stubs"]).await;
 }
 
 /// Whether the changes below a folder hold some text.

@@ -7,13 +7,16 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use enfilade_core::api::document::{DocumentKey, NAS_ATTACHMENT};
 use enfilade_core::api::loading::{Loading, Offer};
 use enfilade_core::backup::changes::Chain;
 use enfilade_placement::{ClusterId, Incarnation, PartitionId, RequestId};
 
 use super::replay::{Cut, Scratch, State, range_in};
 use super::restore::{into_store, unfit};
-use super::{BackupError, GroupFile, MANIFEST, RestoreSummary, Target, manifest, path_of, verify};
+use super::{
+    BackupError, GroupFile, MANIFEST, Manifest, RestoreSummary, Target, manifest, path_of, verify,
+};
 use crate::api::MetadataClient as _;
 use crate::api::encoding::encode;
 use crate::api::error::MetadataError;
@@ -25,6 +28,7 @@ use crate::raft::bootstrap::lone_birth;
 use crate::raft::snapshot::ranges_of;
 use crate::raft::store::{RowRange, StateStore};
 use crate::root::restored::{NewIncarnation, RootRestorer};
+use crate::root::{documents, read};
 use crate::rows::{RowWrite, Table};
 use crate::server::MetadataService;
 
@@ -95,7 +99,14 @@ impl SavedRoot {
     /// # Errors
     /// As for [`verify`].
     pub fn of_backup(folder: &Path) -> Result<Self, BackupError> {
-        let manifest = verify(folder)?;
+        Self::of_manifest(folder, verify(folder)?)
+    }
+
+    /// That of a full backup, whose files are checked only when they are read.
+    ///
+    /// # Errors
+    /// When the manifest lacks the root group, or the name of the folder is unusable.
+    pub fn of_manifest(folder: &Path, manifest: Manifest) -> Result<Self, BackupError> {
         let mut files = manifest.files.into_iter();
         let root = files.find(|file| file.head.group == PartitionId::ROOT);
         let root = root.ok_or_else(|| BackupError::None(folder.to_owned()))?;
@@ -137,6 +148,24 @@ impl SavedRoot {
             folder,
             until_ms,
         }))
+    }
+
+    /// The names of the buckets that hold the files of a NAS volume. It builds the state in a
+    /// temporary folder `within` another. Blocks.
+    ///
+    /// # Errors
+    /// When the files are corrupt, or the device fails.
+    pub fn nas_buckets(&self, within: &Path) -> Result<Vec<String>, BackupError> {
+        let (scratch, mut names) = (self.rows.build(within)?, Vec::new());
+        let found = scratch.store().read(&mut |rows| {
+            for (name, bucket) in read::view(rows).map_err(io::Error::other)?.buckets {
+                let key = DocumentKey::bucket(bucket.id, NAS_ATTACHMENT);
+                let attachment = documents::get(rows, &key).map_err(io::Error::other)?;
+                names.extend(attachment.map(|_| name));
+            }
+            Ok(())
+        });
+        found.map(|()| names).map_err(BackupError::io(within))
     }
 
     /// Restores it into an empty directory, like [`super::restore`]. The summary counts no

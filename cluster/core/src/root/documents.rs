@@ -47,7 +47,9 @@ pub(super) fn totals(rows: &dyn Rows) -> Result<DocumentTotals, RowsError> {
     Ok(totals.unwrap_or_default())
 }
 
-pub(super) fn get(rows: &dyn Rows, key: &DocumentKey) -> Result<Option<Document>, RowsError> {
+/// One document.
+#[doc(hidden)]
+pub fn get(rows: &dyn Rows, key: &DocumentKey) -> Result<Option<Document>, RowsError> {
     let row = typed::load::<DocumentRow>(rows, Table::Root, &keys::document(key))?;
     Ok(row.map(|row| row.document))
 }
