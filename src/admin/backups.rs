@@ -129,11 +129,21 @@ pub(crate) fn request_locally(request: Request) -> Option<u64> {
     age_ms
 }
 
-/// Passes a request to the enclosures that take backups. Returns the age of the newest backup.
+/// Passes a request to the enclosures that take backups. Returns the age of the state that both
+/// the newest backup and the saved changes have, as far as the cluster relies on them.
 pub(crate) async fn request(view: &RootView, transport: &Transport, ask: Request) -> Option<u64> {
     let reports = reports(view, transport).await;
-    if reports.iter().flatten().any(|one| one.rolls_forward) {
-        return changes::of_cluster(view, transport).await?.age_ms;
+    let any = |is: fn(&Report) -> bool| reports.iter().flatten().any(is);
+    let is_off = any(|one| one.interval_seconds.is_none());
+    let are_saved = changes::can_be_saved(view) && !is_off;
+    let changes_ms = match are_saved {
+        true => changes::of_cluster(view, transport)
+            .await
+            .and_then(|one| one.age_ms),
+        false => Some(0),
+    };
+    if are_saved && any(|one| one.rolls_forward) {
+        return changes_ms;
     }
     let one = async |id: EnclosureId| {
         if REPORTS.lock().contains_key(&id.get()) {
@@ -145,7 +155,7 @@ pub(crate) async fn request(view: &RootView, transport: &Transport, ask: Request
         asked.await.ok()?.ok()?
     };
     let ages = futures::future::join_all(chosen(view).into_iter().map(&one)).await;
-    ages.into_iter().flatten().min()
+    Some(ages.into_iter().flatten().min()?.max(changes_ms?))
 }
 
 async fn report_of(view: &RootView, transport: &Transport, id: EnclosureId) -> Option<Report> {

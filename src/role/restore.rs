@@ -323,7 +323,7 @@ pub(crate) fn make(
     };
     let checked = match consent.lost_stubs {
         true => Ok(()),
-        false => stubs::check(&source, drives, &staging),
+        false => stubs::check((from, &source), (drives, known), &staging),
     };
     let made = checked.and_then(|()| match &root {
         Some(root) => Ok(root.restore(&target)?),

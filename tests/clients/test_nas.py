@@ -331,6 +331,33 @@ def test_without_the_cluster_and_after_its_restore_no_file_is_wrong(disk, tmp_pa
             assert (volume.path / "after the backup").read_bytes() == BODY[::-1]
 
 
+def test_the_saved_changes_cover_a_stub_as_soon_as_it_exists(disk, tmp_path):
+    with cluster.start(tmp_path) as server:
+        ports = ["--s3", server.address, "--admin", server.run_file()["admin"]]
+        volume = Volume(server, disk.path / "volume", tmp_path / "mount")
+        volume.set_up()
+        with volume.mounted():
+            for name in ["first", "second"]:
+                (volume.path / name).write_bytes(BODY + name.encode())
+                volume.run("migrate")
+            # Keeps what a crash at this moment would leave.
+            for changes in tmp_path.glob("data/**/meta-backups/changes"):
+                shutil.copytree(changes, changes.with_name("at-the-crash"))
+    for kept in list(tmp_path.glob("data/**/meta-backups/at-the-crash")):
+        shutil.rmtree(kept.with_name("changes"))
+        kept.rename(kept.with_name("changes"))
+    cluster_id = (tmp_path / "data/cluster.toml").read_text().split('"')[1]
+    restore = ["meta", "restore", "--latest", "--data", tmp_path / "data"]
+    nas.enfilade(server, *restore, "--replace", cluster_id)
+    command = [os.environ["ENFILADE"], "up", *ports]
+    with cluster.background(command, tmp_path, lambda out: "ready" in out, cluster.LOGIN):
+        finish = [os.environ["ENFILADE"], "meta", "restore", "finish"]
+        wait_for(lambda: subprocess.call(finish, env=nas.environment(server)) == 0)
+        with volume.mounted():
+            for name in ["first", "second"]:
+                assert (volume.path / name).read_bytes() == BODY + name.encode()
+
+
 def test_the_unit_of_a_mount_is_valid_and_keeps_the_flags(server, volume, tmp_path):
     words = ["nas", "mount", volume.backing, tmp_path / "a %n $b", "--keep-deleted", "36h"]
     nas.enfilade(server, *words, f"--systemd={tmp_path}")

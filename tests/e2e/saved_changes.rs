@@ -170,15 +170,19 @@ async fn a_cluster_with_a_nas_volume_goes_back_in_time_only_with_consent() {
         let error = refusal(from).await;
         assert!(error.contains("Restore with --latest"), "{error}");
     }
-    restore(&mut cluster, &["--latest"]).await;
+    begin_restore(&cluster, &["--latest"]).await;
+    cluster.up().await;
+    until_told(&cluster).await;
     assert!(get(&cluster.client(), "later", "stub").await == body(1));
     cluster.kill_all().await;
+    // Other nodes might have changes of the new incarnation.
+    assert!(refusal(&["--latest"]).await.contains("no current backup"));
 
     for enclosure in 1..=4 {
         let saved = data.join(format!("enclosures/{enclosure}/drives/0/meta-backups"));
         let _ = std::fs::remove_dir_all(saved);
     }
-    assert!(refusal(&[after]).await.contains("no backups to compare"));
+    assert!(refusal(&[after]).await.contains("no current backup"));
     begin_restore(&cluster, &[after, "--allow-lost-stubs"]).await;
 }
 

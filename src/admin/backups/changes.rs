@@ -74,15 +74,19 @@ fn groups(view: &RootView) -> impl Iterator<Item = &[EnclosureId]> {
     partitions.chain([&view.replicas.root[..]])
 }
 
-/// The factor by which full backups of this size are taken less often, because the saved changes
-/// make up for them. That needs drives beside every replica.
-pub fn stretch(view: &RootView, full_bytes: u64) -> u32 {
+/// Whether every replica can save its changes, which needs drives beside it.
+pub(super) fn can_be_saved(view: &RootView) -> bool {
     let drives = view.topology.drives.values();
     let hosts = BTreeSet::from_iter(drives.map(|drive| drive.enclosure));
-    let are_saved = Level::new(view.level) >= Level::THIRD
-        && groups(view).flatten().all(|host| hosts.contains(host));
+    Level::new(view.level) >= Level::THIRD
+        && groups(view).flatten().all(|host| hosts.contains(host))
+}
+
+/// The factor by which full backups of this size are taken less often, because the saved changes
+/// make up for them.
+pub fn stretch(view: &RootView, full_bytes: u64) -> u32 {
     let factor = u32::try_from(full_bytes.div_ceil(FULL_BYTES)).unwrap_or(u32::MAX);
-    if are_saved { factor.max(1) } else { 1 }
+    if can_be_saved(view) { factor.max(1) } else { 1 }
 }
 
 /// The progress of the whole cluster; `None` if no replica saves changes.
