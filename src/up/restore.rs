@@ -120,6 +120,7 @@ mod tests {
     use std::fs;
 
     use enfilade_core::env::Env;
+    use enfilade_placement::ClusterId;
     use enfilade_placement::{EnclosureId, Incarnation};
 
     use super::*;

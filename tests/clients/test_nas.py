@@ -315,8 +315,9 @@ def test_without_the_cluster_and_after_its_restore_no_file_is_wrong(disk, tmp_pa
         (volume.path / "offline").write_bytes(BODY)
         assert (volume.path / "after the backup").read_bytes() == BODY[::-1]
         assert volume.run("status")["volume"]["fault"]
-        # The only backup is the one that the migration asked for.
-        backup = max(tmp_path.glob("data/**/meta-backups/backup-*/manifest")).parent
+        # The only backups are those that the migration asked for.
+        backups = [found.parent for found in tmp_path.glob("data/**/backup-*/manifest")]
+        backup = max(backups, key=lambda folder: folder.name)
         shutil.copytree(backup, tmp_path / "backup")
         restore = ["meta", "restore", tmp_path / "backup", "--data", tmp_path / "data"]
         cluster_id = (tmp_path / "data/cluster.toml").read_text().split('"')[1]
