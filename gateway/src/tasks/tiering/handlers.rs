@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use enfilade_core::api::command::GroupTime;
 use enfilade_core::api::key::ObjectKey;
 use enfilade_core::api::residency::{RemoteId, Restore};
 use enfilade_core::api::work::{Item, OutboxEntry, Queue};
@@ -118,15 +117,14 @@ impl Handler for Manifests {
 struct Garbage(RemoteId);
 
 impl Garbage {
-    /// Fails while the queue of manifests has set aside an entry that is as old as `since`.
-    async fn await_manifests(&self, task: &TaskContext, since: GroupTime) -> Result<(), JobError> {
-        let work = task.store().metadata.work();
-        let status = work.partition_status(task.partition()).await?;
-        let head = status
-            .queue(Queue::Manifests(self.0))
-            .and_then(|it| it.head);
-        match head.is_some_and(|(_, oldest)| oldest <= since) {
-            true => Err(JobError::Waiting("its tombstone may be queued".to_owned())),
+    /// Fails while the queue of manifests holds the same release, which precedes `sequence`. It
+    /// could write the tombstone again after the copy is gone.
+    async fn await_tombstone(&self, task: &TaskContext, sequence: u64) -> Result<(), JobError> {
+        let (work, queue) = (task.store().metadata.work(), Queue::Manifests(self.0));
+        let after = sequence.saturating_sub(2);
+        let next = work.outbox(task.partition(), queue, after, 1).await?;
+        match next.iter().any(|entry| entry.sequence < sequence) {
+            true => Err(JobError::Waiting("its tombstone is queued".to_owned())),
             false => Ok(()),
         }
     }
@@ -141,14 +139,11 @@ impl Handler for Garbage {
             let Item::Released { name, confirmed } = entry.item else {
                 return Ok(());
             };
+            self.await_tombstone(task, entry.sequence).await?;
             let tier_store = remotes.tier(self.0).await?;
             // Without a tombstone, the release was discarded, or a sweep has deleted the copy.
-            let is_marked = async || has_lasting(&tier_store, &name, Component::Tombstone).await;
-            let mut is_garbage = !confirmed || is_marked().await?;
-            if !is_garbage {
-                self.await_manifests(task, entry.since).await?;
-                is_garbage = is_marked().await?;
-            }
+            let is_garbage =
+                !confirmed || has_lasting(&tier_store, &name, Component::Tombstone).await?;
             if !is_garbage || outlives_release(task.store(), self.0, &name, confirmed) {
                 task.skip("the copy is not this cluster's to delete, or is gone already");
                 return Ok(());

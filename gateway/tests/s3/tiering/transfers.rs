@@ -13,7 +13,7 @@ use enfilade_gateway::tiering::rules::{Policy, Rule};
 use enfilade_placement::RequestId;
 
 use super::cloud::{CLOUD, Cloud, body};
-use super::fixture::{COLD, Options};
+use super::fixture::{COLD, KEEP, Options};
 use crate::encryption::fixture::{Mode, Upload};
 use crate::support::client::call;
 
@@ -180,6 +180,38 @@ async fn entries_for_a_tier_that_is_down_are_set_aside_listed_and_retried() {
     })
     .await;
     assert_eq!(fixture.manifests(COLD).len(), 300);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_tombstone_that_is_written_again_delays_only_its_own_copy_and_does_not_outlast_it() {
+    let cloud = Cloud::start(false, None).await;
+    cloud.fill(&[LARGE / 16; 2]).await;
+    let (fixture, cluster) = (&cloud.fixture, &cloud.fixture.cluster);
+    fixture.run(Migrate, CLOUD).await;
+    let first = fixture.record("0").await.residency().copies[0].name.clone();
+    // The tombstone arrives, but its read-back fails.
+    cloud
+        .tier
+        .refuse("GET objects/", &format!("{first}.deleted"));
+    for path in ["/data/0", "/data/1"] {
+        fixture.client.send(call("DELETE", path)).await.expect(204);
+    }
+    let (manifests, garbage) = (Queue::Manifests(CLOUD), Queue::Garbage(CLOUD));
+    let is_tried = |job: &JobReport| job.backlog.is_some_and(|it| it.entries == it.set_aside);
+    cluster.queue_until(manifests, is_tried).await;
+    cluster.metadata.advance(KEEP);
+    cluster.queue_until(garbage, is_tried).await;
+    let left = cloud.objects("");
+    assert!(left.iter().all(|name| name.contains(&first)), "{left:?}");
+
+    cloud.tier.stop_faults();
+    enfilade_core::testing::until("both queues are empty", async || {
+        cluster.metadata.advance(Duration::from_secs(1));
+        let status = &cluster.metadata.work().status().await.unwrap()[0];
+        status.queue(manifests).is_none() && status.queue(garbage).is_none()
+    })
+    .await;
+    assert_eq!(cloud.objects(""), [""; 0]);
 }
 
 #[tokio::test(start_paused = true)]
