@@ -1,5 +1,7 @@
 //! The largest cluster that is planned for: 1,000 enclosures of 24 drives, a million volumes.
 
+use std::process::Command;
+
 use enfilade_placement::plan::Wait;
 
 use super::*;
@@ -98,6 +100,16 @@ fn peak() -> u64 {
 fn a_million_volumes_are_planned_for_in_half_a_gibibyte() {
     if std::env::var_os("ENFILADE_SOAK").is_none() {
         return;
+    }
+    // The peak is that of the process, so the test needs one of its own.
+    let name = "a_million_volumes_are_planned_for_in_half_a_gibibyte";
+    if !std::env::args().any(|argument| argument == name) {
+        let output = Command::new(std::env::current_exe().unwrap())
+            .arg(name)
+            .output()
+            .unwrap();
+        let text = String::from_utf8_lossy(&output.stdout);
+        return assert!(text.contains("ok. 1 passed"), "{text}");
     }
     let view = Arc::new(view(true));
     let settings = KeeperSettings::default();
