@@ -43,6 +43,15 @@ pub(crate) struct Status {
     pub(crate) enclosures: Vec<EnclosureStatus>,
     #[serde(default)]
     pub(crate) groups: Vec<GroupStatus>,
+    #[serde(default)]
+    pub(crate) volumes: VolumeCounts,
+}
+
+/// The volumes in the status.
+#[derive(Clone, Debug, Default, Deserialize)]
+pub(crate) struct VolumeCounts {
+    /// Those that span fewer failure domains than their profile requires.
+    pub(crate) violations: usize,
 }
 
 /// An enclosure in the status.

@@ -4,16 +4,22 @@
 //! Each pair gets its own cluster. While enclosures are down, new volumes place two members on some
 //! of the others, and a later pair could legitimately destroy such a volume. The second pair is
 //! therefore killed without load, and only objects written before the first kill are read without
-//! it.
+//! it. A rebuild can crowd their volumes too, so that kill waits until the status shows none.
 
+use std::time::Duration;
+
+use anyhow::ensure;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 
-use super::Options;
 use super::stage::Stage;
 use super::verdict::Verdict;
+use super::{Options, until};
 use crate::workload::{Load, keys};
+
+/// The longest wait for the moves to the restarted enclosures.
+const SPREADING: Duration = Duration::from_secs(600);
 
 /// The enclosures to kill, in order.
 #[derive(Clone, Debug)]
@@ -102,6 +108,14 @@ async fn lose_others(stage: &mut Stage, victims: &Victims) -> anyhow::Result<boo
     if victims.others.is_empty() {
         return Ok(true);
     }
+    let ask = stage.cluster.ask()?;
+    let is_spread = async || {
+        let crowded = ask.status().await?.volumes.violations;
+        ensure!(crowded == 0, "{crowded} volumes span too few enclosures");
+        Ok(())
+    };
+    until(SPREADING, is_spread).await?;
+    stage.say("every volume is spread");
     for victim in &victims.others {
         stage.cluster.kill(*victim).await?;
         stage.fault(&format!("killed enclosure {victim}"));
