@@ -81,7 +81,7 @@ pub(crate) enum Saved<'a> {
     Changes(Option<&'a Path>, u64),
 }
 
-/// What the operator has agreed to lose.
+/// The losses that the operator has accepted.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Consent {
     /// The cluster whose existing metadata may be replaced.

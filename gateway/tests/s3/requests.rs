@@ -1,10 +1,12 @@
 //! Requests as clients send them: what is ignored, what is stored, and what is refused.
 
+use std::time::Duration;
+
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use crate::faults::raw;
-use crate::support::client::call;
+use crate::support::client::{Payload, call};
 use crate::support::cluster::Cluster;
 
 #[tokio::test(start_paused = true)]
@@ -207,6 +209,50 @@ async fn a_response_in_place_of_100_continue_closes_the_connection() {
             .header("connection"),
         ""
     );
+}
+
+async fn response_head(stream: &mut TcpStream) -> String {
+    let mut head = Vec::new();
+    while !head.ends_with(b"\r\n\r\n") {
+        head.push(stream.read_u8().await.unwrap());
+    }
+    String::from_utf8(head).unwrap()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_response_before_the_end_of_the_body_announces_that_the_connection_closes() {
+    let cluster = Cluster::with(|settings| settings.s3.body.idle = Duration::from_millis(50)).await;
+    let client = cluster.bucket("bucket").await;
+    let refused = call("PUT", "/bucket/key").header("content-md5", "no digest");
+    for (request, length, status) in [
+        (refused.clone(), 100, "400"),
+        (refused, 1 << 30, "400"),
+        (call("PUT", "/bucket/stalled"), 100, "400"),
+        (call("DELETE", "/bucket/key"), 100, "204"),
+    ] {
+        let request = request.body("x").payload(Payload::Unsigned);
+        let (head, body) = raw(&client, &request, length).await;
+        let mut stream = TcpStream::connect(client.address).await.unwrap();
+        stream.write_all(&[head, body].concat()).await.unwrap();
+        let head = response_head(&mut stream).await;
+        assert_eq!(&head[9..12], status, "{head}");
+        assert!(head.contains("\r\nconnection: close\r\n"), "{head}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_complete_body_that_is_refused_or_ignored_leaves_the_connection_open() {
+    let cluster = Cluster::start().await;
+    let client = cluster.bucket("bucket").await;
+    let mut stream = TcpStream::connect(client.address).await.unwrap();
+    for (method, status) in [("HEAD", "404"), ("DELETE", "204"), ("HEAD", "404")] {
+        let request = call(method, "/bucket/key").body(vec![7; 30_000]);
+        let (head, body) = raw(&client, &request, 30_000).await;
+        stream.write_all(&[head, body].concat()).await.unwrap();
+        let head = response_head(&mut stream).await;
+        assert_eq!(&head[9..12], status, "{head}");
+        assert!(!head.contains("connection: close"), "{head}");
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -47,24 +47,29 @@ impl BodyProgress {
         self.0.received.load(Ordering::Relaxed)
     }
 
-    /// Discards the rest of a refused body: a client that is still sending when the connection
-    /// closes may never see the response.
-    pub(crate) async fn drain(&self, clock: &dyn Clock) {
-        let leftover = &self.0.leftover;
-        let body = leftover.lock().take();
-        let Some(mut body) = body.filter(|body| body.size_hint().lower() <= DRAIN_MAX) else {
-            return;
+    /// Discards the rest of a refused or ignored body: a client that is still sending when the
+    /// connection closes may never see the response. Returns whether the body ended.
+    pub(crate) async fn drain(&self, clock: &dyn Clock) -> bool {
+        let body = self.0.leftover.lock().take();
+        let Some(mut body) = body.filter(|body| !body.is_end_stream()) else {
+            return true;
         };
+        if body.size_hint().lower() > DRAIN_MAX {
+            return false;
+        }
         let (began, mut drained) = (clock.now(), 0);
         while drained <= DRAIN_MAX && clock.now().saturating_sub(began) < DRAIN_TIME {
             let frame = tokio::select! {
                 biased;
                 frame = body.frame() => frame,
-                () = clock.sleep(DRAIN_IDLE) => None,
+                () = clock.sleep(DRAIN_IDLE) => return false,
             };
-            let Some(Ok(frame)) = frame else { return };
+            let Some(Ok(frame)) = frame else {
+                return frame.is_none();
+            };
             drained += frame.data_ref().map_or(0, Bytes::len) as u64;
         }
+        false
     }
 }
 
@@ -145,7 +150,7 @@ impl RequestBody {
             Poll::Ready(None) => std::mem::take(&mut self.payload).finish(),
             Poll::Pending => {
                 ready!(self.idle.poll_over(cx));
-                Err(errors::timed_out())
+                return Poll::Ready(Err(errors::timed_out()));
             }
         };
         self.body = None;

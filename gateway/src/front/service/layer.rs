@@ -154,7 +154,8 @@ impl Layer {
     ) -> Result<Response<ResponseBody>, HttpError> {
         let (s3, env) = (&self.0.s3, &self.0.backend.env);
         let (mut exchange, id) = self.begin(&request);
-        let expects = request.headers().contains_key(EXPECT) && request.version() < Version::HTTP_2;
+        let is_http1 = request.version() < Version::HTTP_2;
+        let expects = is_http1 && request.headers().contains_key(EXPECT);
         let mut subject = Some(Subject::of(&request));
         let (route, cors) = match self.parse(request, &exchange) {
             Ok(request) => {
@@ -186,13 +187,17 @@ impl Layer {
         if is_error(&response) {
             exchange.anonymous = None;
         }
-        if expects && exchange.arrival.received() == 0 {
+        let closes = if expects && exchange.arrival.received() == 0 {
             // hyper sends `100 Continue` only when a non-empty body is read. After a final response
             // in its place, botocore misreads the next response on the connection.
+            true
+        } else {
+            // hyper closes the connection after an unfinished body, without telling the client.
+            (is_http1 || is_error(&response)) && !exchange.arrival.drain(&*env.clock).await
+        };
+        if closes && is_http1 {
             let close = HeaderValue::from_static("close");
             response.headers_mut().insert(CONNECTION, close);
-        } else if is_error(&response) {
-            exchange.arrival.drain(&*env.clock).await;
         }
         response.headers_mut().extend(cors);
         self.describe_error(subject, &mut response);
