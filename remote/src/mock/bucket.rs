@@ -34,6 +34,8 @@ struct State {
     refusal: Option<(String, String)>,
     /// The method of which every third body gets a flipped bit, and its bodies so far.
     noise: Option<(Method, usize)>,
+    /// The number of HEAD requests that will get a false 404.
+    false_misses: usize,
     /// The requests that have succeeded, each with the bytes that it downloaded.
     served: Vec<(String, usize)>,
 }
@@ -98,6 +100,11 @@ impl MockBucket {
     /// Corrupts every third body of a PUT or of a GET in transit, except for the marker's.
     pub fn garble(&self, method: Method) {
         self.0.lock().noise = Some((method, 0));
+    }
+
+    /// Tells the next `count` HEAD requests that their object is missing.
+    pub fn miss(&self, count: usize) {
+        self.0.lock().false_misses = count;
     }
 
     /// Ends [`Self::refuse`] and [`Self::garble`].
@@ -176,6 +183,10 @@ impl MockBucket {
             |(start, end): &(String, String)| line.starts_with(start) && line.ends_with(end);
         if state.refusal.as_ref().is_some_and(is_refused) {
             return error(503, "SlowDown");
+        }
+        if request.method() == Method::HEAD && state.false_misses > 0 {
+            state.false_misses -= 1;
+            return error(404, "NoSuchKey");
         }
         let noise = state
             .noise

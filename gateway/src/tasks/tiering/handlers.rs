@@ -20,6 +20,10 @@ use crate::store::tier::format::Component;
 const LOCKED_ON_TIER: &str =
     "kept under a former owner's retention or legal hold; run `enfilade tier recover`";
 
+/// How often a tombstone is looked for with [`has_lasting`]. No listing backs the result, and a false 404
+/// would leave the copy on the tier until an audit.
+const TOMBSTONE_CHECKS: u32 = 4;
+
 /// The handler of a move, of repacking, or of a queue of manifests, garbage or recalls.
 pub(crate) fn handler(spec: &JobSpec) -> Option<Box<dyn DynHandler>> {
     match spec.clone() {
@@ -142,8 +146,11 @@ impl Handler for Garbage {
             self.await_tombstone(task, entry.sequence).await?;
             let tier_store = remotes.tier(self.0).await?;
             // Without a tombstone, the release was discarded, or a sweep has deleted the copy.
-            let is_garbage =
-                !confirmed || has_lasting(&tier_store, &name, Component::Tombstone).await?;
+            let mut is_garbage = !confirmed;
+            for _ in 0..TOMBSTONE_CHECKS {
+                is_garbage =
+                    is_garbage || has_lasting(&tier_store, &name, Component::Tombstone).await?;
+            }
             if !is_garbage || outlives_release(task.store(), self.0, &name, confirmed) {
                 task.skip("the copy is not this cluster's to delete, or is gone already");
                 return Ok(());

@@ -215,6 +215,28 @@ async fn a_tombstone_that_is_written_again_delays_only_its_own_copy_and_does_not
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_run_of_false_404s_for_a_tombstone_leaves_no_copy_behind() {
+    let cloud = Cloud::start(false, None).await;
+    cloud.fill(&[LARGE / 16]).await;
+    let (fixture, cluster) = (&cloud.fixture, &cloud.fixture.cluster);
+    fixture.run(Migrate, CLOUD).await;
+    let delete = call("DELETE", "/data/0");
+    fixture.client.send(delete).await.expect(204);
+    enfilade_core::testing::until("the tombstone is written", async || {
+        cloud.tier.served("GET objects/", ".deleted").0 > 0
+    })
+    .await;
+    cloud.tier.miss(8);
+    enfilade_core::testing::until("the garbage queue is empty", async || {
+        cluster.metadata.advance(KEEP);
+        let status = &cluster.metadata.work().status().await.unwrap()[0];
+        status.queue(Queue::Garbage(CLOUD)).is_none()
+    })
+    .await;
+    assert_eq!(cloud.objects(""), [""; 0]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn two_moves_that_each_meet_an_interrupted_copy_of_the_other_both_end() {
     let cloud = Cloud::start(true, None).await;
     cloud.fill(&[300_000; 2]).await;
