@@ -241,6 +241,41 @@ async fn a_response_before_the_end_of_the_body_announces_that_the_connection_clo
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_client_that_reads_only_after_sending_a_large_body_gets_its_refusal() {
+    let cluster = Cluster::start().await;
+    let client = cluster.client();
+    let put = call("PUT", "/missing/key").payload(Payload::Unsigned);
+    let body = vec![7; 40 << 20];
+    for request in [put.clone(), put.header("expect", "100-continue")] {
+        let (head, _) = raw(&client, &request, body.len()).await;
+        let mut stream = TcpStream::connect(client.address).await.unwrap();
+        stream.write_all(&head).await.unwrap();
+        stream.write_all(&body).await.unwrap();
+        let mut response = String::new();
+        stream.read_to_string(&mut response).await.unwrap();
+        assert!(response.contains("NoSuchBucket"), "{response}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_refused_body_is_not_read_forever() {
+    let cluster = Cluster::with(|settings| settings.s3.head_time = Duration::from_millis(50)).await;
+    let put = call("PUT", "/missing/key").payload(Payload::Unsigned);
+    let client = cluster.client();
+    let (head, _) = raw(&client, &put, 1 << 30).await;
+    let mut stream = TcpStream::connect(client.address).await.unwrap();
+    stream.write_all(&head).await.unwrap();
+    assert_eq!(&response_head(&mut stream).await[9..12], "404");
+    for _ in 0..1000 {
+        if stream.write_all(b"x").await.is_err() {
+            return;
+        }
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+    panic!("the connection is still open");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_complete_body_that_is_refused_or_ignored_leaves_the_connection_open() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("bucket").await;

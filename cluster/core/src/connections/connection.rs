@@ -6,7 +6,7 @@ use std::os::fd::AsRawFd;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::task::{Context, Poll, Waker};
+use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
 use enfilade_net::Stream;
@@ -53,6 +53,8 @@ struct State {
     last_active: Duration,
     write_blocked: bool,
     evicted: bool,
+    /// See [`Activity::linger`].
+    lingers: bool,
     /// The tasks that wait to read and to write.
     wakers: [Option<Waker>; 2],
 }
@@ -97,6 +99,18 @@ impl Activity {
         wanted.load(Ordering::Relaxed) && wanted.swap(false, Ordering::Relaxed)
     }
 
+    /// Marks the current response as the last. The shutdown then discards what the client still
+    /// sends, because closing would reset the connection before the client reads the response. It
+    /// ends when the client closes, or with an eviction, at the latest after the anonymous timeout.
+    pub fn linger(&self) {
+        self.0.state.lock().lingers = true;
+    }
+
+    fn is_lingering(&self) -> bool {
+        let state = self.0.state.lock();
+        state.lingers && !state.evicted
+    }
+
     /// Why the connection is idle, and since when. `None` if it is busy or about to close.
     pub(super) fn idle(&self) -> Option<(Idle, Duration)> {
         let state = self.0.state.lock();
@@ -109,9 +123,11 @@ impl Activity {
         }
     }
 
+    /// A lingering connection counts as anonymous.
     pub(super) fn is_anonymous_for(&self, now: Duration, time: Duration) -> bool {
         let state = self.0.state.lock();
-        !state.authenticated && state.calls == 0 && now.saturating_sub(state.last_active) >= time
+        let is_idle = state.calls == 0 && now.saturating_sub(state.last_active) >= time;
+        is_idle && (!state.authenticated || state.lingers)
     }
 
     /// Makes the connection fail the next time that it waits for its client. Any progress before
@@ -190,6 +206,8 @@ pub struct Connection {
     stream: Stream,
     activity: Activity,
     entry: (Arc<Table>, u64),
+    /// Whether the sending direction is closed.
+    is_shut_down: bool,
 }
 
 impl Connection {
@@ -203,6 +221,7 @@ impl Connection {
             stream,
             activity,
             entry,
+            is_shut_down: false,
         }
     }
 
@@ -289,6 +308,18 @@ impl AsyncWrite for Connection {
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_shutdown(cx)
+        if !self.is_shut_down {
+            ready!(Pin::new(&mut self.stream).poll_shutdown(cx))?;
+            self.is_shut_down = true;
+        }
+        let mut discarded = [0; 16 << 10];
+        while self.activity.is_lingering() {
+            let mut buffer = ReadBuf::new(&mut discarded);
+            let read = ready!(self.as_mut().poll_read(cx, &mut buffer));
+            if read.is_err() || buffer.filled().is_empty() {
+                break;
+            }
+        }
+        Poll::Ready(Ok(()))
     }
 }

@@ -47,8 +47,8 @@ impl BodyProgress {
         self.0.received.load(Ordering::Relaxed)
     }
 
-    /// Discards the rest of a refused or ignored body: a client that is still sending when the
-    /// connection closes may never see the response. Returns whether the body ended.
+    /// Discards the rest of a refused or ignored body, so that the connection can stay open.
+    /// Returns whether the body ended.
     pub(crate) async fn drain(&self, clock: &dyn Clock) -> bool {
         let body = self.0.leftover.lock().take();
         let Some(mut body) = body.filter(|body| !body.is_end_stream()) else {

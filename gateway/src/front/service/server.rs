@@ -147,7 +147,10 @@ impl Server {
         // HTTP/2 and TLS 1.2 divide every write into small frames.
         let joins = request.version() != Version::HTTP_2 && (!client.secure || client.is_tls_1_3);
         let layer = self.layer.clone();
-        let response = self.answer(request, activity, client).await?;
+        let response = self.answer(request, &activity, client).await?;
+        if response.headers().contains_key(CONNECTION) {
+            activity.linger();
+        }
         let backend = layer.backend();
         Ok(response.map(|body| match joins {
             true => BatchedBody::joined(body, backend.path.sending(), &backend.env.clock),
@@ -158,10 +161,12 @@ impl Server {
     async fn answer(
         self,
         mut request: Request<Incoming>,
-        activity: Activity,
+        activity: &Activity,
         client: Client,
-    ) -> Result<Response<impl Body<Data = bytes::Bytes, Error = StdError> + Unpin>, s3s::HttpError>
-    {
+    ) -> Result<
+        Response<impl Body<Data = bytes::Bytes, Error = StdError> + Unpin + use<>>,
+        s3s::HttpError,
+    > {
         let proxies = &self.layer.backend().settings.trusted_proxies;
         let behind = proxy::forwarded(proxies, (client.peer, client.secure), request.headers());
         let behind = behind.map(|(peer, secure)| Client::new(peer, secure));
