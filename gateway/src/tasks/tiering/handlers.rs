@@ -20,8 +20,8 @@ use crate::store::tier::format::Component;
 const LOCKED_ON_TIER: &str =
     "kept under a former owner's retention or legal hold; run `enfilade tier recover`";
 
-/// How often a tombstone is looked for with [`has_lasting`]. No listing backs the result, and a false 404
-/// would leave the copy on the tier until an audit.
+/// How often a tombstone is looked for with [`has_lasting`]. No listing backs the result, and a
+/// false 404 would leave the copy on the tier until an audit.
 const TOMBSTONE_CHECKS: u32 = 4;
 
 /// The handler of a move, of repacking, or of a queue of manifests, garbage or recalls.
