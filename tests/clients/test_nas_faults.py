@@ -271,7 +271,18 @@ def migrating(volume):
         thread.join()
 
 
-def test_random_operations_agree_with_a_plain_folder_while_files_migrate(volume, disk):
+@pytest.fixture
+def hasty_volume(disk, tmp_path):
+    """Frees files without waiting seconds for the saved changes, which no busy file would last."""
+    with cluster.start(tmp_path, "--backup-interval", "off") as server:
+        volume = Volume(server, disk.path / "volume", tmp_path / "mount")
+        volume.set_up()
+        yield volume
+
+
+def test_random_operations_agree_with_a_plain_folder_while_files_migrate(hasty_volume, disk):
+    volume = hasty_volume
+
     def outcome(step, root):
         try:
             return step(root)
