@@ -19,8 +19,8 @@ use crate::share::command::{bucket_name, gateway_url};
 pub enum NasCommand {
     /// Makes a folder on XFS or ext4 a volume, with the files that it has.
     ///
-    /// It creates the bucket if necessary, and enables versioning. Repeat it to renew the volume's
-    /// key or addresses.
+    /// It creates the bucket of a new volume if necessary, and enables versioning. Repeat it to
+    /// renew the volume's key or addresses.
     Init {
         #[command(flatten)]
         volume: VolumeArgs,
