@@ -16,6 +16,7 @@ use enfilade_crypto::tls::peer::{PeerTls, Protocol, Rejection};
 use enfilade_placement::{ClusterId, EnclosureId, Incarnation, PartitionId, Topology};
 use http::header::AUTHORIZATION;
 use http::{Extensions, HeaderMap, HeaderValue};
+use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use serde::{Serialize, de::DeserializeOwned};
 use subtle::ConstantTimeEq;
@@ -284,7 +285,11 @@ fn dial_tls(
     protocol: Protocol,
 ) -> Result<Channel, tonic::transport::Error> {
     let connector = PeerConnector::new(tls, protocol, CONNECT_TIMEOUT);
-    Ok(endpoint(address)?.connect_with_connector_lazy(connector))
+    let open = tower::service_fn(move |uri| {
+        let opened = connector.clone().open(uri);
+        async { opened.await.map(TokioIo::new) }
+    });
+    Ok(endpoint(address)?.connect_with_connector_lazy(open))
 }
 
 fn endpoint(address: &str) -> Result<Endpoint, tonic::transport::Error> {

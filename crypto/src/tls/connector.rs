@@ -2,16 +2,18 @@
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use enfilade_net::{Connector, Stream};
 use http::Uri;
-use hyper_util::client::legacy::connect::{Connected, Connection};
+use hyper_rustls::MaybeHttpsStream;
 use hyper_util::rt::TokioIo;
 use rustls::pki_types::ServerName;
-use rustls::{AlertDescription, CertificateError, Error};
+use rustls::{AlertDescription, CertificateError, ClientConfig, Error};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
+use tokio_rustls::TlsConnector;
 use tower::{BoxError, Service, ServiceExt as _};
 
 use super::peer::{PeerTls, Protocol, SERVER_NAME};
@@ -20,10 +22,10 @@ use super::{TlsStream, handshake};
 /// The time that a peer has for its part of the handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// A connection to a peer, with the I/O traits of hyper.
-pub type PeerStream = TokioIo<PeerSocket>;
+/// A connection to a peer, with the I/O traits of hyper. rustls frames its records.
+pub type PeerStream = MaybeHttpsStream<TokioIo<Stream>>;
 
-/// A connection to a peer, with the I/O traits of tokio.
+/// A connection to a peer, with the I/O traits of tokio. Its records are framed without copies.
 pub enum PeerSocket {
     /// Without TLS.
     Plain(Stream),
@@ -68,13 +70,13 @@ impl PeerConnector {
     pub async fn is_trusted_by(tls: &PeerTls, address: &str, timeout: Duration) -> Option<bool> {
         let uri = format!("http://{address}").parse().ok()?;
         let check = async {
-            let connected = Self::new(tls, Protocol::Tls, timeout).connect(uri).await;
-            let stream = match connected {
+            let connected = Self::new(tls, Protocol::Tls, timeout).open(uri).await;
+            let mut stream = match connected {
                 Ok(stream) => stream,
                 Err(error) => return error.is::<UnknownAuthority>().then_some(false),
             };
             // The server checks last. If it accepts, it begins with its HTTP/2 settings.
-            match stream.into_inner().read_u8().await {
+            match stream.read_u8().await {
                 Ok(_) => Some(true),
                 Err(error) => {
                     let unknown = Error::AlertReceived(AlertDescription::UnknownCA);
@@ -85,17 +87,33 @@ impl PeerConnector {
         tokio::time::timeout(timeout, check).await.ok()?
     }
 
-    async fn connect(self, uri: Uri) -> Result<PeerStream, BoxError> {
-        let plain = |tcp: TokioIo<Stream>| TokioIo::new(PeerSocket::Plain(tcp.into_inner()));
-        let tcp = self.tcp.clone().oneshot(uri.clone()).await?;
+    /// Opens a connection that costs less CPU time per byte than the [`PeerStream`] of the service.
+    ///
+    /// # Errors
+    /// When the peer is unreachable, or the handshake fails.
+    pub async fn open(self, uri: Uri) -> Result<PeerSocket, BoxError> {
+        let secure = |tcp, config, name| async move {
+            let stream = handshake::connect(tcp, config, name).await?;
+            Ok(PeerSocket::Tls(Box::new(stream)))
+        };
+        self.connect(uri, PeerSocket::Plain, secure).await
+    }
+
+    /// Connects, and passes the socket to `plain` or, for a handshake, to `secure`.
+    async fn connect<S, F: Future<Output = io::Result<S>>>(
+        self,
+        uri: Uri,
+        plain: fn(Stream) -> S,
+        secure: fn(Stream, Arc<ClientConfig>, ServerName<'static>) -> F,
+    ) -> Result<S, BoxError> {
+        let tcp = self.tcp.clone().oneshot(uri.clone()).await?.into_inner();
         let Some(tls) = &self.tls else {
             return Ok(plain(tcp));
         };
-        let name = ServerName::try_from(SERVER_NAME)?;
-        let handshake = handshake::connect(tcp.into_inner(), tls.client_config(), name);
+        let handshake = secure(tcp, tls.client_config(), ServerName::try_from(SERVER_NAME)?);
         let handshake = tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake).await;
         let error = match handshake.map_err(|_| "the TLS handshake timed out")? {
-            Ok(stream) => return Ok(TokioIo::new(PeerSocket::Tls(Box::new(stream)))),
+            Ok(stream) => return Ok(stream),
             Err(error) => error,
         };
         match tls_error(&error) {
@@ -104,7 +122,7 @@ impl PeerConnector {
             }
             // A release without TLS responds in HTTP. A closed connection proves nothing.
             Some(Error::InvalidMessage(_)) if self.fall_back => {
-                Ok(plain(self.tcp.oneshot(uri).await?))
+                Ok(plain(self.tcp.oneshot(uri).await?.into_inner()))
             }
             _ => Err(format!("the TLS handshake failed: {error}").into()),
         }
@@ -125,16 +143,13 @@ impl Service<Uri> for PeerConnector {
     }
 
     fn call(&mut self, uri: Uri) -> Self::Future {
-        Box::pin(self.clone().connect(uri))
-    }
-}
-
-impl Connection for PeerSocket {
-    fn connected(&self) -> Connected {
-        match self {
-            Self::Plain(socket) => socket.connected(),
-            Self::Tls(stream) => stream.socket().connected(),
-        }
+        let plain = |tcp| PeerStream::Http(TokioIo::new(tcp));
+        let secure = |tcp, config, name| async move {
+            let tcp = TokioIo::new(TokioIo::new(tcp));
+            let stream = TlsConnector::from(config).connect(name, tcp).await?;
+            Ok(PeerStream::Https(TokioIo::new(stream)))
+        };
+        Box::pin(self.clone().connect(uri, plain, secure))
     }
 }
 

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use hyper_rustls::MaybeHttpsStream;
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ServerConfig};
@@ -136,12 +137,16 @@ async fn only_an_unknown_mode_falls_back_to_plaintext() {
             let _ = stream.read_to_end(&mut Vec::new()).await;
         }
     });
-    let connect = |protocol| {
-        PeerConnector::new(&peer("ours"), protocol, TIMEOUT).oneshot(uri.parse().unwrap())
-    };
+    let connector = |protocol| PeerConnector::new(&peer("ours"), protocol, TIMEOUT);
+    let connect = |protocol| connector(protocol).oneshot(uri.parse().unwrap());
     assert!(connect(Protocol::Tls).await.is_err());
     let stream = connect(Protocol::TlsIfSupported).await.unwrap();
-    assert!(matches!(stream.inner(), PeerSocket::Plain(_)));
+    assert!(matches!(stream, MaybeHttpsStream::Http(_)));
+    drop(stream);
+    let open = |protocol| connector(protocol).open(uri.parse().unwrap());
+    assert!(open(Protocol::Tls).await.is_err());
+    let socket = open(Protocol::TlsIfSupported).await.unwrap();
+    assert!(matches!(socket, PeerSocket::Plain(_)));
     old_release.abort();
 }
 

@@ -24,7 +24,6 @@ use http::{HeaderValue, StatusCode, Uri};
 use parking_lot::{Mutex, RwLock};
 use serde::de::DeserializeOwned;
 use tokio::sync::{Semaphore, watch};
-use tower::ServiceExt as _;
 
 use self::idle::IdleList;
 use self::shared::{SharedLink, Slot};
@@ -216,10 +215,8 @@ impl RemoteNode {
             let uri = Uri::builder().scheme("http").authority(address.as_str());
             let uri = uri.path_and_query("/").build();
             let uri = uri.map_err(|error| unreachable(error.to_string()))?;
-            let stream = connector.oneshot(uri).await;
-            Ok(stream
-                .map_err(|error| unreachable(describe(&*error)))?
-                .into_inner())
+            let socket = connector.open(uri).await;
+            socket.map_err(|error| unreachable(describe(&*error)))
         }
     }
 
