@@ -132,7 +132,7 @@ pub(crate) fn request_locally(request: Request) -> Option<u64> {
 /// Passes a request to the enclosures that take backups. Returns the age of the state that both
 /// the newest backup and the saved changes have, as far as the cluster relies on them.
 pub(crate) async fn request(view: &RootView, transport: &Transport, ask: Request) -> Option<u64> {
-    let reports = reports(view, transport).await;
+    let reports = reports(view, transport, takers(view)).await;
     let any = |is: fn(&Report) -> bool| reports.iter().flatten().any(is);
     let is_off = any(|one| one.interval_seconds.is_none());
     let are_saved = changes::can_be_saved(view) && !is_off;
@@ -170,27 +170,39 @@ async fn report_of(view: &RootView, transport: &Transport, id: EnclosureId) -> O
     reports.find(|report| report.enclosure == id.get())
 }
 
-/// The reports of the enclosures that take backups.
-async fn reports(view: &RootView, transport: &Transport) -> Vec<Option<Report>> {
-    let asked = Some(chosen(view)).filter(|ids| !ids.is_empty());
-    let asked = asked
-        .unwrap_or_else(|| savers(view))
-        .into_iter()
-        .map(|id| report_of(view, transport, id));
+/// The enclosures that take backups, and those that did until their drives were full.
+fn keepers(view: &RootView) -> BTreeSet<EnclosureId> {
+    chosen(view).into_iter().chain(savers(view)).collect()
+}
+
+/// The enclosures that take backups or, if all drives are full, those that would.
+fn takers(view: &RootView) -> Vec<EnclosureId> {
+    let takers = Some(chosen(view)).filter(|ids| !ids.is_empty());
+    takers.unwrap_or_else(|| savers(view))
+}
+
+async fn reports(
+    view: &RootView,
+    transport: &Transport,
+    asked: impl IntoIterator<Item = EnclosureId>,
+) -> Vec<Option<Report>> {
+    let asked = asked.into_iter().map(|id| report_of(view, transport, id));
     futures::future::join_all(asked).await
 }
 
 /// The state of the backups; `None` if no enclosure that takes them responds.
 pub(crate) async fn summary(view: &RootView, transport: &Transport) -> Option<Summary> {
     let (answers, changes) = tokio::join!(
-        reports(view, transport),
+        reports(view, transport, keepers(view)),
         changes::of_cluster(view, transport)
     );
+    let summary = summarize(&answers, Env::real().clock.wall_ms() / 1000)?;
     Some(Summary {
+        wanted: takers(view).len().max(summary.enclosures.len()),
         changes_age_seconds: changes.and_then(|one| Some(one.age_ms? / 1000)),
         changes_overdue: changes.is_some_and(|one| one.overdue),
         tier_overdue: changes.is_some_and(|one| one.tier_overdue),
-        ..summarize(&answers, Env::real().clock.wall_ms() / 1000)?
+        ..summary
     })
 }
 
@@ -322,7 +334,7 @@ mod tests {
     }
 
     /// A 4+2 cluster with one drive in each enclosure, given as chain and states.
-    fn choice(enclosures: &[(u32, EnclosureState, DriveState)]) -> Vec<u32> {
+    fn view_of(enclosures: &[(u32, EnclosureState, DriveState)]) -> RootView {
         let mut view = RootView {
             profile: Some("4+2".parse().unwrap()),
             ..RootView::default()
@@ -349,7 +361,23 @@ mod tests {
             view.topology.enclosures.insert(id, enclosure);
             view.topology.drives.insert(drive.id, drive);
         }
+        view
+    }
+
+    fn choice(enclosures: &[(u32, EnclosureState, DriveState)]) -> Vec<u32> {
+        let view = view_of(enclosures);
         chosen(&view).into_iter().map(EnclosureId::get).collect()
+    }
+
+    #[test]
+    fn the_backups_on_full_drives_count_whichever_enclosures_are_full() {
+        for full in 0..64_usize {
+            let state = |at: usize| [DriveState::Healthy, DriveState::Full][(full >> at) & 1];
+            let view = view_of(&[0, 1, 2, 3, 4, 5].map(|at| (1, EnclosureState::Up, state(at))));
+            let (asked, former) = (keepers(&view), [1, 2, 3].map(EnclosureId::new));
+            let mut holders = chosen(&view).into_iter().chain(former);
+            assert!(holders.all(|id| asked.contains(&id)), "{full:06b}");
+        }
     }
 
     #[test]
