@@ -44,8 +44,8 @@ pub struct Settings {
     pub index_buffers: ByteSize,
     /// The usage, in percent, at which a drive rejects appends (PROTOCOLS 15).
     pub full_percent: u8,
-    /// Space reserved for deletes, fences and compaction, regardless of [`Settings::full_percent`].
-    /// At most a sixteenth of the drive.
+    /// Space reserved for deletes, fences, repairs and compaction, regardless of
+    /// [`Settings::full_percent`]. At most a sixteenth of the drive.
     pub reserve: ByteSize,
     /// The share of dead data in a drive's logs, in percent, that triggers compaction. At 15, logs
     /// take about 1.2 times the live data. Idle logs keep a third of this share.

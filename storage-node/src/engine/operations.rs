@@ -11,9 +11,9 @@ use super::commit::{CommitAck, CommitRequest, ExclusiveTask, Work};
 use super::rows::{BlobRow, LogId, ShardKey};
 use super::unlogged::Change;
 use super::{Damage, Engine, EngineError};
-use crate::api::Owner;
 use crate::api::append::{AppendAck, FragmentHeader};
 use crate::api::read::InventoryBlob;
+use crate::api::{Cause, Owner};
 use crate::erasure::checksum::{FragmentSeed, verify};
 use crate::host::Lease;
 
@@ -63,26 +63,32 @@ impl Engine {
     pub fn admit(&self, bytes: u64) -> Result<Admission, EngineError> {
         self.check_alive()?;
         self.fill()?;
-        self.reserve(bytes)
+        self.reserve(bytes, Cause::Put)
     }
 
     /// Like [`Engine::admit`], for async tasks. The memory that is `held` is given up for it.
     pub(crate) async fn await_admission(
         self: &Arc<Self>,
         bytes: u64,
+        cause: Cause,
         held: Option<Admission>,
     ) -> Result<Admission, EngineError> {
         self.check_alive()?;
         self.current_fill().await?;
         drop(held);
-        self.reserve(bytes)
+        self.reserve(bytes, cause)
     }
 
-    fn reserve(&self, bytes: u64) -> Result<Admission, EngineError> {
+    fn reserve(&self, bytes: u64, cause: Cause) -> Result<Admission, EngineError> {
         let fill = self.known_fill();
+        let mut limit = self.host.settings.append_limit(fill.capacity);
+        if cause == Cause::Repair {
+            // Corruption must not accumulate on a drive that stays full (PROTOCOLS 15).
+            limit += (fill.capacity - limit) / 4;
+        }
         // Include admitted appends that may not have reached the drive yet.
         let taken = fill.used.saturating_add(self.appends.leased());
-        if taken.saturating_add(bytes) > self.host.settings.append_limit(fill.capacity) {
+        if taken.saturating_add(bytes) > limit {
             return Err(EngineError::Full);
         }
         let admission = self.lease(bytes)?;

@@ -79,7 +79,7 @@ impl Engine {
     }
 
     /// Measures the drive's space usage, bypassing the cache. Blocks.
-    pub(super) fn fill_now(&self) -> Result<SpaceUsage, EngineError> {
+    pub(crate) fn fill_now(&self) -> Result<SpaceUsage, EngineError> {
         let fill = self.measure(self.device_space()?);
         *lock(&self.space) = Some((self.host.env.clock.now(), fill));
         Ok(fill)

@@ -430,7 +430,8 @@ impl Rebuild {
         let bytes: u64 = fragments.iter().map(|bytes| bytes.len() as u64).sum();
         let mut tries = BUSY_TRIES;
         loop {
-            let stored = match target.engine.await_admission(bytes, None).await {
+            let admitted = target.engine.await_admission(bytes, target.cause, None);
+            let stored = match admitted.await {
                 Ok(admission) => target.engine.append(key, append.clone(), admission).await,
                 Err(error) => Err(error),
             };

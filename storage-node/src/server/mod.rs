@@ -200,7 +200,7 @@ impl StorageNode {
         let engine = self.engine(&header.at)?;
         self.check_open(&header.at).await?;
         let admission = engine
-            .await_admission(header.payload_len() as u64, held)
+            .await_admission(header.payload_len() as u64, Cause::Put, held)
             .await
             .map_err(|error| shard_error(header.at.volume, error))?;
         Ok(AdmittedAppend {

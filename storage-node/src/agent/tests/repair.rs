@@ -13,7 +13,9 @@ use enfilade_core::testing::until;
 
 use super::ward::{UNIT, Ward, root};
 use super::*;
+use crate::api::Cause;
 use crate::api::read::FragmentFault;
+use crate::engine::EngineError;
 
 #[tokio::test(start_paused = true)]
 async fn a_rotten_fragment_is_rebuilt_from_exactly_k_others_and_closed() {
@@ -36,6 +38,40 @@ async fn a_rotten_fragment_is_rebuilt_from_exactly_k_others_and_closed() {
         let read = ward.read_for_repair(member) - before;
         assert_eq!(read, 2 * u64::from(UNIT), "k fragments, no more");
     }
+    ward.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_full_drive_is_repaired_within_a_part_of_its_reserve() {
+    let ward = Ward::new().await;
+    let mut written = Vec::new();
+    for id in 1..=32 {
+        let (blob, members) = ward.write(id, 8 * 8192, Layout::Full).await;
+        ward.commit(&blob).await;
+        written.push((blob, members));
+    }
+    let engine = ward.engine(0);
+    let used = engine.fill_now().unwrap().used;
+    let reserve = used / 15;
+    ward.stations[&1].drive.set_capacity(used + reserve);
+    assert_eq!(engine.fill_now().unwrap().capacity, used + reserve);
+    for (bytes, cause) in [
+        (UNIT.into(), Cause::Put),
+        (UNIT.into(), Cause::Rebalance),
+        (reserve / 3, Cause::Repair),
+    ] {
+        let admitted = engine.await_admission(bytes, cause, None).await;
+        assert_eq!(admitted.err(), Some(EngineError::Full), "{cause:?}");
+    }
+
+    let (blob, members) = &written[0];
+    ward.rot(0, blob.id, 1);
+    assert_eq!(ward.read(0, blob.id, 1).await, Err(FragmentFault::Corrupt));
+    until("it is rebuilt", || async {
+        ward.read(0, blob.id, 1).await.as_ref() == Ok(&members[0][1])
+    })
+    .await;
+    ward.until_clear().await;
     ward.stop().await;
 }
 
