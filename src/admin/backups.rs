@@ -3,6 +3,7 @@
 pub mod changes;
 pub mod metrics;
 pub mod mirror;
+pub mod newest;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

@@ -124,9 +124,12 @@ impl BackupSummary {
 
     fn text(&self) -> String {
         let bytes = ByteSize::bytes(self.bytes);
-        let (rows, partitions) = (self.rows, self.partitions);
+        let (rows, partitions) = (
+            self.rows,
+            enfilade_host::plural::counted(self.partitions, "partition", "partitions"),
+        );
         format!(
-            "the backup of cluster {} is valid: {rows} rows in {partitions} partitions, {bytes}\n",
+            "the backup of cluster {} is valid: {rows} rows in {partitions}, {bytes}\n",
             self.cluster
         )
     }

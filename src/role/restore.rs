@@ -17,6 +17,7 @@ use enfilade_core::env::Env;
 use enfilade_host::files;
 use enfilade_host::layout::DATA_DEFAULT;
 use enfilade_host::lock::FolderLock;
+use enfilade_host::plural::counted;
 use enfilade_host::settings::NodeConfig;
 use enfilade_placement::{ClusterId, EnclosureId, Incarnation};
 
@@ -146,7 +147,11 @@ pub(crate) async fn run(args: &RestoreArgs) -> Result<()> {
             "with the root state of {}; its nodes will load the partitions",
             humantime::format_rfc3339_seconds(time)
         ),
-        partitions => format!("with {} rows in {partitions} partitions", made.rows),
+        partitions => format!(
+            "with {} rows in {}",
+            made.rows,
+            counted(partitions, "partition", "partitions")
+        ),
     };
     say(&format!(
         "cluster {} was restored as incarnation {} {contents}\n{next}; the cluster is then \
@@ -323,7 +328,7 @@ pub(crate) fn make(
     };
     let checked = match consent.lost_stubs {
         true => Ok(()),
-        false => stubs::check((from, &source), (drives, known), &staging),
+        false => stubs::check(from, &source, drives),
     };
     let made = checked.and_then(|()| match &root {
         Some(root) => Ok(root.restore(&target)?),

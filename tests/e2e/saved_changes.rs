@@ -129,12 +129,7 @@ async fn a_full_cluster_saves_its_changes_also_after_a_restore() {
     cluster.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_cluster_with_a_nas_volume_goes_back_in_time_only_with_consent() {
-    let mut cluster = Cluster::start(&SMALL).await;
-    let paths = ["before", "after"].map(|name| cluster.data().with_file_name(name));
-    let [before, after] = paths.each_ref().map(|path| path.to_str().unwrap());
-    cluster.admin(&["meta", "backup", before]).await.unwrap();
+async fn attach_volume(cluster: &Cluster) {
     let root = RootCredentials {
         user: USER.to_owned(),
         password: PASSWORD.to_owned(),
@@ -143,6 +138,75 @@ async fn a_cluster_with_a_nas_volume_goes_back_in_time_only_with_consent() {
     let volume = json!({"volume": 1, "epoch": 1, "user": "nas", "attached": true});
     let path = format!("buckets/{BUCKET}/nas");
     admin.post::<Value>(&path, &volume).await.unwrap();
+}
+
+/// Starts a restored cluster, and returns the result of `meta restore finish` once it is loaded.
+async fn try_to_finish(cluster: &mut Cluster) -> Result<Value, String> {
+    cluster.up().await;
+    until_told(cluster).await;
+    eventually(|| async {
+        let finished = cluster.admin(&["meta", "restore", "finish"]).await;
+        finished.err().is_none_or(|error| error.contains("stubs"))
+    })
+    .await;
+    cluster
+        .admin(&["meta", "restore", "finish", "--force"])
+        .await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restore_does_not_finish_while_another_node_holds_a_newer_state_with_a_nas_volume() {
+    let mut cluster = Cluster::start(&[&SMALL[..], &["--processes"]].concat()).await;
+    let data = cluster.data();
+    let saved = |id: u32| data.join(format!("enclosures/{id}/drives/0/meta-backups"));
+    let away = |id: u32| data.with_file_name(format!("away-{id}"));
+    let [backup, stale] = ["backup", "stale"].map(|name| data.with_file_name(name));
+    let backup = backup.to_str().unwrap();
+    cluster.admin(&["meta", "backup", backup]).await.unwrap();
+    until_saved(&cluster).await;
+    cluster.kill_all().await;
+    std::fs::rename(saved(1), &stale).unwrap();
+    cluster.up().await;
+    attach_volume(&cluster).await;
+    let client = cluster.client();
+    client.create_bucket().bucket("later").send().await.unwrap();
+    put(&client, "later", "stub", &body(1)).await;
+    until_saved(&cluster).await;
+    cluster.kill_all().await;
+    std::fs::remove_dir_all(saved(1)).unwrap();
+    std::fs::rename(&stale, saved(1)).unwrap();
+
+    for from in [&["--latest"][..], &[backup], &[backup, "--spread"]] {
+        // As on separate machines, the command sees only the drives of its own node.
+        let others = Vec::from_iter((2..=4).filter(|id| saved(*id).exists()));
+        for id in &others {
+            std::fs::rename(saved(*id), away(*id)).unwrap();
+        }
+        begin_restore(&cluster, from).await;
+        for id in others {
+            std::fs::rename(away(id), saved(id)).unwrap();
+        }
+        let error = try_to_finish(&mut cluster).await.unwrap_err();
+        assert!(
+            error.contains(BUCKET) && error.contains("with --latest"),
+            "{error}"
+        );
+        assert!(!error.contains("enclosure 1 "), "{error}");
+        cluster.kill_all().await;
+    }
+    begin_restore(&cluster, &["--latest"]).await;
+    try_to_finish(&mut cluster).await.unwrap();
+    assert!(get(&cluster.client(), "later", "stub").await == body(1));
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_cluster_with_a_nas_volume_goes_back_in_time_only_with_consent() {
+    let mut cluster = Cluster::start(&SMALL).await;
+    let paths = ["before", "after"].map(|name| cluster.data().with_file_name(name));
+    let [before, after] = paths.each_ref().map(|path| path.to_str().unwrap());
+    cluster.admin(&["meta", "backup", before]).await.unwrap();
+    attach_volume(&cluster).await;
     cluster.admin(&["meta", "backup", after]).await.unwrap();
     until_saved(&cluster).await;
     let time = humantime::format_rfc3339_millis(SystemTime::now()).to_string();
@@ -175,8 +239,12 @@ async fn a_cluster_with_a_nas_volume_goes_back_in_time_only_with_consent() {
     until_told(&cluster).await;
     assert!(get(&cluster.client(), "later", "stub").await == body(1));
     cluster.kill_all().await;
-    // Other nodes might have changes of the new incarnation.
-    assert!(refusal(&["--latest"]).await.contains("no current backup"));
+    begin_restore(&cluster, &[after, "--allow-lost-stubs"]).await;
+    let error = try_to_finish(&mut cluster).await.unwrap_err();
+    assert!(error.contains("--allow-lost-stubs"), "{error}");
+    let finish = ["meta", "restore", "finish", "--allow-lost-stubs"];
+    assert_eq!(cluster.admin(&finish).await.unwrap()["state"], "kept");
+    cluster.kill_all().await;
 
     for enclosure in 1..=4 {
         let saved = data.join(format!("enclosures/{enclosure}/drives/0/meta-backups"));

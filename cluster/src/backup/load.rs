@@ -56,7 +56,10 @@ enum Rows {
 
 impl Rows {
     fn build(&self, within: &Path) -> Result<Scratch, BackupError> {
-        let scratch = Scratch::open(within)?;
+        self.fill(Scratch::open(within)?)
+    }
+
+    fn fill(&self, scratch: Scratch) -> Result<Scratch, BackupError> {
         match self {
             Self::Full(backup, file) => scratch.copy(backup, file)?,
             Self::Changes(state) => scratch.build(state, None)?,
@@ -150,22 +153,25 @@ impl SavedRoot {
         }))
     }
 
-    /// The names of the buckets that hold the files of a NAS volume. It builds the state in a
-    /// temporary folder `within` another. Blocks.
+    /// Its revision, and the names of the buckets that hold the files of a NAS volume. It builds
+    /// the state in memory, because the drives may be full. Blocks.
     ///
     /// # Errors
     /// When the files are corrupt, or the device fails.
-    pub fn nas_buckets(&self, within: &Path) -> Result<Vec<String>, BackupError> {
-        let (scratch, mut names) = (self.rows.build(within)?, Vec::new());
+    pub fn revision_and_nas_buckets(&self) -> Result<(u64, Vec<String>), BackupError> {
+        let scratch = self.rows.fill(Scratch::in_memory())?;
+        let (mut revision, mut names) = (0, Vec::new());
         let found = scratch.store().read(&mut |rows| {
-            for (name, bucket) in read::view(rows).map_err(io::Error::other)?.buckets {
+            let view = read::view(rows).map_err(io::Error::other)?;
+            revision = view.revision;
+            for (name, bucket) in view.buckets {
                 let key = DocumentKey::bucket(bucket.id, NAS_ATTACHMENT);
                 let attachment = documents::get(rows, &key).map_err(io::Error::other)?;
                 names.extend(attachment.map(|_| name));
             }
             Ok(())
         });
-        found.map(|()| names).map_err(BackupError::io(within))
+        found.map(|()| (revision, names)).map_err(unfit)
     }
 
     /// Restores it into an empty directory, like [`super::restore`]. The summary counts no

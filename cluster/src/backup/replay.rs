@@ -26,10 +26,19 @@ const BATCH: usize = 256;
 /// A temporary store, which is removed when it is dropped.
 pub(super) struct Scratch {
     store: Option<Box<dyn StateStore>>,
+    /// Empty if the store is in memory.
     folder: PathBuf,
 }
 
 impl Scratch {
+    /// An empty store that needs no device.
+    pub(super) fn in_memory() -> Self {
+        Self {
+            store: Some(Box::new(MemoryStore::default())),
+            folder: PathBuf::new(),
+        }
+    }
+
     /// An empty store within a folder.
     pub(super) fn open(within: &Path) -> Result<Self, BackupError> {
         let folder = within.join("scratch");

@@ -44,6 +44,10 @@ pub struct RestoreFinishArgs {
     /// earlier finish. A later restore cannot bring that data back.
     #[arg(long)]
     pub(crate) discard_newer: bool,
+    /// Keeps a state that is not the newest although NAS volumes may have no other copy of newer
+    /// files.
+    #[arg(long)]
+    pub(crate) allow_lost_stubs: bool,
     #[command(flatten)]
     pub admin: AdminArgs,
 }
@@ -72,6 +76,7 @@ async fn finish(args: &RestoreFinishArgs) -> Result<()> {
     let how = FinishRequest {
         force: args.force,
         discard_newer: args.discard_newer,
+        allow_lost_stubs: args.allow_lost_stubs,
     };
     let now: Recovery = client(&args.admin)?.post("restore/finish", &how).await?;
     print(&args.admin, &now, || text(&now))

@@ -10,6 +10,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, anyhow};
+pub(super) use enfilade_admin::backups::newest::PARTIAL;
 use enfilade_admin::status::duration;
 use enfilade_cluster::backup::{self, BackupError, Manifest, SavedRoot};
 use enfilade_core::env::Env;
@@ -17,9 +18,6 @@ use enfilade_host::settings::NodeConfig;
 use enfilade_host::shell;
 use enfilade_placement::{ClusterId, Incarnation};
 use enfilade_storage_node::drive::file::{BACKUPS, FileDrive};
-
-/// The folder of a backup that has not been verified yet.
-pub(super) const PARTIAL: &str = "partial";
 
 const PREFIX: &str = "backup-";
 

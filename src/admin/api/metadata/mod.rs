@@ -5,3 +5,4 @@ pub(super) mod inline_moves;
 mod inventory;
 pub(super) mod recovery;
 pub(crate) mod restore_check;
+mod stubs;

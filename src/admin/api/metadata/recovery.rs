@@ -13,7 +13,7 @@ use http::Method;
 use tokio::time::{Instant, timeout};
 
 use super::inventory::Inventory;
-use super::restore_check;
+use super::{restore_check, stubs};
 use crate::api::buckets::catalog::bucket_id;
 use crate::api::buckets::extents;
 use crate::api::error::{AdminError, Reply};
@@ -38,6 +38,9 @@ pub(in crate::api) fn routes() -> Vec<Route> {
     vec![
         internal(Method::POST, "/export", Write, export)
             .about("Returns a part of the metadata, in binary (`meta backup`)."),
+        internal(Method::POST, "/backups/newest", Write, stubs::newest)
+            .about("Describes the newest saved state on this process's drives.")
+            .for_peers(),
         get("/restore", Read, progress)
             .about("Returns the state of recovery (`meta restore status`)."),
         post("/restore/newer", Write, newer)
@@ -122,6 +125,10 @@ async fn finish(cluster: Cluster, Json(request): Json<FinishRequest>) -> Reply<R
             "cannot finish the restore: some partitions have not been loaded yet; see `enfilade \
              meta restore status`",
         ));
+    }
+    if !request.allow_lost_stubs {
+        // Loading the partitions may have set the time of the restored state back.
+        stubs::check(&cluster, &*cluster.view().await?, request.force).await?;
     }
     if Level::new(view.level) >= Level::THIRD {
         let recorded = cluster.admin.record_copy(Level::THIRD).await;

@@ -35,6 +35,9 @@ pub struct FinishRequest {
     /// Also ends the retention of unreferenced data.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub discard_newer: bool,
+    /// Finishes although a newer state has NAS volumes.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub allow_lost_stubs: bool,
 }
 
 /// `POST /admin/v1/restore/newer`.

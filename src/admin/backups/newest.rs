@@ -1,0 +1,110 @@
+//! Finds a saved state that is newer than a restored one (PROTOCOLS 9).
+//!
+//! A NAS volume frees a file once the saved changes cover it or, without them, the newest backup.
+//! Any older state may lack its only copy.
+
+use std::cmp::Reverse;
+use std::path::PathBuf;
+
+use enfilade_cluster::backup::{self, SavedRoot};
+use enfilade_host::shell;
+use enfilade_placement::{ClusterId, Incarnation};
+use enfilade_storage_node::drive::file::{BACKUPS, FileDrive};
+use serde::{Deserialize, Serialize};
+
+/// The folder of a backup that has not been verified yet.
+pub const PARTIAL: &str = "partial";
+
+/// The changes of partitions can go on for this long after the last mark of an idle root group.
+const CHANGES_LEAD_MS: u64 = 45_000;
+
+/// How recent a saved state is.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub struct Recency {
+    /// When it was saved, in milliseconds of Unix time.
+    pub saved_ms: u64,
+    /// If the partitions roll forward as far as the root state allows, its incarnation and revision.
+    pub latest: Option<(Incarnation, u64)>,
+}
+
+impl Recency {
+    /// The state may hold writes up to this Unix time, in milliseconds.
+    fn reach_ms(self) -> u64 {
+        let lead_ms = self.latest.map_or(0, |_| CHANGES_LEAD_MS);
+        self.saved_ms.saturating_add(lead_ms)
+    }
+
+    /// Whether this state may hold writes that the other lacks.
+    pub fn exceeds(self, other: Self) -> bool {
+        match self.latest.zip(other.latest) {
+            Some((this, other)) => this > other,
+            None => self.reach_ms() > other.reach_ms(),
+        }
+    }
+}
+
+/// A saved state on the drives.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct SavedState {
+    /// How recent it is.
+    pub recency: Recency,
+    /// Its buckets that hold the files of a NAS volume.
+    pub nas_buckets: Vec<String>,
+    /// The arguments of `meta restore` that restore it.
+    pub arguments: String,
+}
+
+/// The newest state on some drives whose root state is intact. Blocks.
+pub fn on_drives(cluster: ClusterId, drives: &[PathBuf]) -> Option<SavedState> {
+    let stores = Vec::from_iter(drives.iter().map(|drive| drive.join(BACKUPS)));
+    let folders = stores.iter().flat_map(|store| FileDrive::folders(store));
+    let full = folders.filter(|folder| !folder.ends_with(PARTIAL));
+    let full = full.filter_map(|folder| {
+        let root = SavedRoot::of_manifest(&folder, backup::manifest(&folder).ok()?).ok()?;
+        (root.cluster == cluster).then_some((root.saved_ms, root, Some(folder)))
+    });
+    let changes = SavedRoot::newest(cluster, (None, &stores), u64::MAX)
+        .ok()
+        .flatten();
+    let changes = changes.map(|root| (root.saved_ms + CHANGES_LEAD_MS, root, None));
+    let mut states = Vec::from_iter(changes.into_iter().chain(full));
+    states.sort_by_key(|(reach_ms, ..)| Reverse(*reach_ms));
+    states.into_iter().find_map(|(_, root, folder)| {
+        let (revision, nas_buckets) = root.revision_and_nas_buckets().ok()?;
+        Some(SavedState {
+            recency: Recency {
+                saved_ms: root.saved_ms,
+                latest: folder.is_none().then_some((root.incarnation, revision)),
+            },
+            nas_buckets,
+            arguments: folder.map_or("--latest alone".to_owned(), |path| shell::quote(&path)),
+        })
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn saved_changes_compare_by_revision_and_all_else_by_time() {
+        let full = |saved_ms| Recency {
+            saved_ms,
+            latest: None,
+        };
+        let changes = |saved_ms, incarnation, revision| Recency {
+            saved_ms,
+            latest: Some((Incarnation::new(incarnation), revision)),
+        };
+        for (older, newer) in [
+            (full(1), full(2)),
+            (full(30_000), changes(0, 1, 1)),
+            (changes(0, 1, 1), full(60_000)),
+            (changes(9, 1, 1), changes(0, 1, 2)),
+            (changes(9, 1, 9), changes(0, 2, 1)),
+        ] {
+            assert!(newer.exceeds(older) && !older.exceeds(newer), "{newer:?}");
+        }
+        assert!(!changes(90_000, 1, 1).exceeds(changes(0, 1, 1)));
+    }
+}
