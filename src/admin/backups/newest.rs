@@ -23,7 +23,7 @@ const CHANGES_LEAD_MS: u64 = 45_000;
 pub struct Recency {
     /// When it was saved, in milliseconds of Unix time.
     pub saved_ms: u64,
-    /// If the partitions roll forward as far as the root state allows, its incarnation and revision.
+    /// The incarnation and revision of the root state, if the partitions roll forward to it.
     pub latest: Option<(Incarnation, u64)>,
 }
 
