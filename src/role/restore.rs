@@ -311,8 +311,8 @@ pub(crate) fn make(
     if matches!(from, Saved::Changes(_, u64::MAX)) && saved < known {
         eprintln!(
             "warning: incarnation {known} has saved no changes here, so those of incarnation \
-             {saved} are restored; any write since the last restore is lost, unless another node \
-             or the backup tier has newer changes"
+             {saved} are restored; if the last restore was finished, any write since is lost, \
+             unless another node or the backup tier has newer changes"
         );
     }
     let seconds = Env::real().clock.wall_ms() / 1000;

@@ -29,7 +29,7 @@ pub struct Recency {
 
 impl Recency {
     /// The state may hold writes up to this Unix time, in milliseconds.
-    fn reach_ms(self) -> u64 {
+    pub(crate) fn reach_ms(self) -> u64 {
         let lead_ms = self.latest.map_or(0, |_| CHANGES_LEAD_MS);
         self.saved_ms.saturating_add(lead_ms)
     }
@@ -77,7 +77,7 @@ pub fn on_drives(cluster: ClusterId, drives: &[PathBuf]) -> Option<SavedState> {
                 latest: folder.is_none().then_some((root.incarnation, revision)),
             },
             nas_buckets,
-            arguments: folder.map_or("--latest alone".to_owned(), |path| shell::quote(&path)),
+            arguments: folder.map_or("--latest".to_owned(), |path| shell::quote(&path)),
         })
     })
 }

@@ -23,7 +23,7 @@ pub(super) fn check(from: Saved<'_>, source: &SavedRoot, drives: &[PathBuf]) -> 
         Some(newest) if newest.recency.exceeds(restored) => (
             newest.nas_buckets,
             format!(
-                "the drives hold a newer state. Restore with {}",
+                "the drives hold a newer state. Restore with {} alone",
                 newest.arguments
             ),
         ),

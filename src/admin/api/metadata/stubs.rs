@@ -9,7 +9,7 @@ use axum::response::{IntoResponse, Response};
 use enfilade_core::api::level::Level;
 use enfilade_core::api::root::RootView;
 use enfilade_core::env;
-use enfilade_placement::{DriveState, Enclosure, EnclosureState};
+use enfilade_placement::{ClusterId, DriveState, Enclosure, EnclosureId, EnclosureState};
 use futures::future::join_all;
 use tokio::time::Instant;
 
@@ -18,6 +18,7 @@ use crate::api::extract::{Cluster, Json};
 use crate::api::routes::Starting;
 use crate::backups::newest::{self, Recency, SavedState};
 use crate::client::AdminClient;
+use crate::status::duration;
 
 /// The time that a process has to read the root state from its drives.
 const READ_TIMEOUT: Duration = Duration::from_secs(60);
@@ -76,7 +77,7 @@ pub(super) async fn check(
     };
     let loading = cluster.metadata.loading().await?;
     let latest = loading.filter(|one| one.folder.is_none() && one.until_ms == u64::MAX);
-    let mut recency = Recency {
+    let restored = Recency {
         saved_ms: recovery.backup_ms,
         latest: latest.map(|one| (one.incarnation, one.revision)),
     };
@@ -84,35 +85,107 @@ pub(super) async fn check(
     let drives = drives.filter(|drive| drive.state != DriveState::Replaced);
     let hosts = BTreeSet::from_iter(drives.map(|drive| drive.enclosure));
     let mut asked = Vec::from_iter(view.topology.enclosures.values());
-    asked.retain(|one| hosts.contains(&one.id) && one.state != EnclosureState::Out);
+    asked.retain(|one| hosts.contains(&one.id));
     let own = cluster.admin.local.enclosures();
     asked.dedup_by(|one, other| own.contains(&one.id.get()) && own.contains(&other.id.get()));
     let answers = join_all(asked.iter().map(|one| ask(cluster, one))).await;
-    let mut newer = None;
-    for (id, answer) in asked.iter().map(|one| one.id).zip(answers) {
+    let mut states = Vec::new();
+    for (enclosure, answer) in asked.iter().zip(answers) {
+        let (id, is_excused) = (
+            enclosure.id,
+            force || enclosure.state == EnclosureState::Out,
+        );
         match answer {
-            Ok(Some(state)) if state.recency.exceeds(recency) => {
-                recency = state.recency;
-                newer = Some((id, state));
-            }
+            Ok(state) => states.extend(state.map(|state| (id, state))),
             // Below level 3, a node may run a release that lacks the route.
-            Err(error) if !force && Level::new(view.level) >= Level::THIRD => {
+            Err(_) if is_excused || Level::new(view.level) < Level::THIRD => {}
+            Err(error) => {
                 return Err(AdminError::conflict(format!(
                     "cannot finish the restore: enclosure {id} has not reported its backups \
                      ({error:#}); retry once it runs, or pass --force if it is gone"
                 )));
             }
-            _ => {}
         }
     }
-    match newer.filter(|(_, state)| !state.nas_buckets.is_empty()) {
-        None => Ok(()),
-        Some((id, state)) => Err(AdminError::conflict(format!(
+    refusal(view.cluster, restored, &states).map_or(Ok(()), |text| Err(AdminError::conflict(text)))
+}
+
+fn refusal(
+    cluster: ClusterId,
+    restored: Recency,
+    states: &[(EnclosureId, SavedState)],
+) -> Option<String> {
+    let (id, newest) =
+        states
+            .iter()
+            .reduce(|best, one| match one.1.recency.exceeds(best.1.recency) {
+                true => one,
+                false => best,
+            })?;
+    let last_ms = states.iter().map(|(_, one)| one.recency.saved_ms).max()?;
+    let cause = if newest.recency.exceeds(restored) {
+        format!(
+            "enclosure {id} holds a newer state. Stop the cluster and restore there with {} \
+             --replace {cluster}",
+            newest.arguments
+        )
+    } else if last_ms > restored.reach_ms() {
+        format!(
+            "part of it ends {} before the last save, because saved changes were damaged, stale or \
+             absent. Restore again on a node where `enfilade meta list` shows the newest, with all \
+             enclosures present or from a later full backup",
+            duration((last_ms - restored.saved_ms) / 1000)
+        )
+    } else {
+        return None;
+    };
+    (!newest.nas_buckets.is_empty()).then(|| {
+        format!(
             "cannot finish the restore: it may lack the only copy of files on the NAS volumes of \
-             {}, and enclosure {id} holds a newer state. Stop the cluster and restore there with \
-             {}, or pass --allow-lost-stubs to finish all the same",
-            state.nas_buckets.join(", "),
-            state.arguments
-        ))),
+             {}, and {cause}, or pass --allow-lost-stubs to finish all the same",
+            newest.nas_buckets.join(", ")
+        )
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use enfilade_placement::Incarnation;
+
+    use super::*;
+
+    #[test]
+    fn a_stale_root_or_partition_is_refused_only_with_a_nas_volume() {
+        let changes = |seconds: u64, revision| Recency {
+            saved_ms: seconds * 1000,
+            latest: Some((Incarnation::new(1), revision)),
+        };
+        let judge = |restored, bucket: Option<&str>| {
+            let saved = [
+                (1, changes(100, 5)),
+                (2, changes(900, 7)),
+                (3, changes(902, 6)),
+            ];
+            let states = saved.map(|(id, recency)| {
+                let state = SavedState {
+                    recency,
+                    nas_buckets: Vec::from_iter(bucket.map(str::to_owned)),
+                    arguments: "--latest".to_owned(),
+                };
+                (EnclosureId::new(id), state)
+            });
+            refusal(ClusterId::new(1), restored, &states)
+        };
+        for (restored, cause) in [
+            (changes(100, 5), "enclosure 2 holds"),
+            (changes(902, 6), "enclosure 2 holds"),
+            (changes(302, 7), "ends 10 min before"),
+        ] {
+            let text = judge(restored, Some("media")).unwrap();
+            assert!(text.contains(cause) && text.contains("media"), "{text}");
+            assert_eq!(judge(restored, None), None);
+        }
+        // An idle partition is marked less often.
+        assert_eq!(judge(changes(867, 7), Some("media")), None);
     }
 }
