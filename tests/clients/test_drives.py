@@ -225,7 +225,8 @@ def test_an_erased_device_is_blank(host):
 def test_devices_in_use_are_refused(host):
     blank, mounted, claimed, opened, stacked, listed = (host.device() for _ in range(6))
     run("mkfs.ext4", "-q", mounted)
-    host.run("mount", "--mkdir", mounted, "/mnt/used")
+    # Mounted for writing, ext4 changes the device by itself after a few seconds.
+    host.run("mount", "--mkdir", "-o", "ro", mounted, "/mnt/used")
     host.cleanup.callback(os.close, os.open(claimed, os.O_RDONLY | os.O_EXCL))
     host.cleanup.callback(os.close, os.open(opened, os.O_RDONLY))
     upper = host.attach(stacked)
