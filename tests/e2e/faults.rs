@@ -158,7 +158,8 @@ async fn another_drive_in_its_place(cluster: &Cluster, stale: &Path) {
         (&"healthy".into(), &third["generation"])
     );
     assert_eq!(shown["twins"].as_array().unwrap().len(), 1, "{shown}");
-    std::fs::remove_dir_all(&place).unwrap();
+    // In one step: the node keeps probing the folder, which creates its lock file again.
+    std::fs::rename(&place, stale).unwrap();
     std::fs::rename(&aside, &place).unwrap();
     await_state(cluster, (3, 0), &lost["id"], "healthy").await;
     eventually(|| async {
