@@ -38,16 +38,28 @@ pub(super) async fn erase(task: &TaskContext, tier: RemoteId, name: &str) -> Res
         let tier_store = task.store().remotes.owned_tier(tier).await?;
         let mark = format!("{MARKS}{pack}/{}", hex::encode(bitmap));
         tier_store.write(&mark, Bytes::new()).await?;
-        let marked = MarkedPack::load(task, tier, pack).await?;
-        match marked.table().await {
-            Ok(table) => (marked.delete_if_empty(table.as_ref(), false).await).map(drop),
-            Err(error @ TierError::Unavailable(_)) => Err(error.into()),
-            // The daily pass deals with these.
-            Err(TierError::Damaged(_) | TierError::Offline(_)) => Ok(()),
-        }
+        delete_pack_if_empty(task, tier, pack).await
     };
     let item = vec![Bytes::from(vec![slot])];
     Box::pin(seat.fill(&task.store().env, item, mark)).await
+}
+
+/// Deletes what remains of a pack whose members are all marked.
+pub(super) async fn delete_pack_if_empty(
+    task: &TaskContext,
+    tier: RemoteId,
+    pack: &str,
+) -> Result<(), JobError> {
+    let marked = MarkedPack::load(task, tier, pack).await?;
+    if marked.marks.is_empty() {
+        return Ok(());
+    }
+    match marked.table().await {
+        Ok(table) => (marked.delete_if_empty(table.as_ref(), false).await).map(drop),
+        Err(error @ TierError::Unavailable(_)) => Err(error.into()),
+        // The daily pass deals with these.
+        Err(TierError::Damaged(_) | TierError::Offline(_)) => Ok(()),
+    }
 }
 
 /// A pack, with the marks of its deleted members.

@@ -8,13 +8,14 @@ use enfilade_core::api::residency::{RemoteId, Restore};
 use enfilade_core::api::work::{Item, OutboxEntry, Queue};
 use enfilade_core::bugs::Bug;
 
-use super::erase::erase;
+use super::erase::{delete_pack_if_empty, erase};
 use super::inventory::{has_lasting, outlives_release};
 use super::locks::{apply_lift, is_locked_on_tier};
 use super::repack::Repack;
 use super::{Goal, find_bucket, moves, place, reload, rules, sync_manifest};
 use crate::jobs::{DynHandler, Handler, JobError, JobSpec, TaskContext};
 use crate::store::tier::format::Component;
+use crate::store::tier::pack;
 
 /// The reason why a released copy stays on its tier.
 const LOCKED_ON_TIER: &str =
@@ -151,7 +152,12 @@ impl Handler for Garbage {
                 is_garbage =
                     is_garbage || has_lasting(&tier_store, &name, Component::Tombstone).await?;
             }
-            if !is_garbage || outlives_release(task.store(), self.0, &name, confirmed) {
+            let is_kept = outlives_release(task.store(), self.0, &name, confirmed);
+            if !is_garbage || is_kept {
+                if let Some((pack, _)) = pack::member(&name).filter(|_| !is_kept) {
+                    // An earlier attempt may have failed after it had deleted this tombstone.
+                    delete_pack_if_empty(task, self.0, pack).await?;
+                }
                 task.skip("the copy is not this cluster's to delete, or is gone already");
                 return Ok(());
             }

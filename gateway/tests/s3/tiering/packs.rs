@@ -1,7 +1,10 @@
 //! Small objects in packs: reads, recovery, damage and erasure.
 
+use std::cell::Cell;
 use std::time::Duration;
 
+use enfilade_core::api::MetadataClient as _;
+use enfilade_core::testing::until;
 use enfilade_gateway::jobs::MoveAction::{Migrate, Premigrate, Recall};
 use enfilade_gateway::jobs::{self, JobSpec};
 use http::Method;
@@ -137,6 +140,38 @@ async fn a_repack_erases_deleted_members_and_changes_no_record() {
         let is_empty = || cloud.objects("").is_empty() && !is_marked();
         cloud
             .pass_until("the pack is deleted", KEEP, is_empty)
+            .await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_interrupted_deletion_of_a_pack_ends_before_the_daily_repack() {
+    for (start, end) in [("DELETE objects/", "/data"), ("DELETE erase/", "")] {
+        let cloud = Cloud::start(true, None).await;
+        cloud.fill(&[9000; 2]).await;
+        cloud.fixture.run(Migrate, CLOUD).await;
+        delete(&cloud, 0).await;
+        delete(&cloud, 1).await;
+        cloud.tier.refuse(start, end);
+        let is_marked = || cloud.tier.names().iter().any(|it| it.starts_with("erase/"));
+        cloud
+            .pass_until("a member is marked", KEEP, is_marked)
+            .await;
+        let metadata = &cloud.fixture.cluster.metadata;
+        until("the deletion has failed", async || {
+            let all = metadata.work().status().await.unwrap();
+            (all.iter()).all(|it| it.tasks.iter().all(|task| !task.is_leased(it.now)))
+        })
+        .await;
+        assert!(is_marked());
+        cloud.tier.stop_faults();
+        let minutes = Cell::new(0);
+        let is_gone = || {
+            assert!(minutes.replace(minutes.get() + 1) < 600, "{start}");
+            cloud.objects("").is_empty() && !is_marked()
+        };
+        cloud
+            .pass_until("the pack is deleted", Duration::from_secs(60), is_gone)
             .await;
     }
 }
