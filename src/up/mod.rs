@@ -17,7 +17,7 @@ pub(crate) mod restore;
 pub(crate) mod slow_drives;
 
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
@@ -101,10 +101,20 @@ pub(crate) async fn run(args: UpArgs) -> Result<()> {
         keys,
         extractor,
         workers: Mutex::default(),
+        children: OnceLock::new(),
+        lock: OnceLock::new(),
     };
-    let mut cluster = tokio::select! {
-        started = start(&startup, prepared) => started?,
-        _ = signals.stop() => return Ok(()),
+    let started = tokio::select! {
+        started = start(&startup, prepared) => started.map(Some),
+        _ = signals.stop() => Ok(None),
+    };
+    let Ok(Some(mut cluster)) = started else {
+        // Children that outlive this process would make the next start fail.
+        if let Some(children) = startup.children.get() {
+            signals.arm_forced_exit();
+            children.stop_all().await;
+        }
+        return started.map(drop);
     };
     telemetry::announce(cluster.banner.clone());
     let why = signals.stop().await;
@@ -125,6 +135,10 @@ struct Startup {
     extractor: Option<External>,
     /// The workers that follow the transport mode and the keyring.
     workers: Mutex<Vec<Supervisor>>,
+    /// Set before the first child process starts.
+    children: OnceLock<Arc<children::Children>>,
+    /// Declared last, so that the folder stays locked until everything else is dropped.
+    lock: OnceLock<lock::FolderLock>,
 }
 
 impl Startup {
@@ -163,8 +177,6 @@ struct RunningCluster {
     extraction: Option<ExtractionWorker>,
     admin: Option<AdminServer>,
     backend: Backend,
-    /// Declared last, so that the folder stays locked until everything else is dropped.
-    _lock: lock::FolderLock,
 }
 
 /// The storage and metadata services behind the gateway.
@@ -196,6 +208,7 @@ async fn start(startup: &Startup, prepared: PreparedFolder) -> Result<RunningClu
         credentials,
         ..
     } = prepared;
+    startup.lock.get_or_init(|| lock);
     let credentials_file = prepared.layout.credentials();
     let setup = bootstrap::ClusterSetup {
         volume_target: startup
@@ -250,7 +263,6 @@ async fn start(startup: &Startup, prepared: PreparedFolder) -> Result<RunningClu
         extraction,
         admin: Some(admin),
         backend,
-        _lock: lock,
     })
 }
 

@@ -74,24 +74,17 @@ impl Processes {
         let many = Arc::new(Self {
             env: startup.env.clone(),
             args: startup.args.clone(),
-            children: Arc::new(children),
+            children: Arc::clone(startup.children.get_or_init(|| Arc::new(children))),
             metadata: OnceLock::new(),
             setup: tokio::sync::Mutex::new(setup),
         });
-        match many.begin(startup, &configs).await {
-            Ok(gateway) => {
-                // Cannot fail: this is the only `set`.
-                let _ = startup
-                    .admin
-                    .enclosures
-                    .set(Arc::clone(&many) as Arc<dyn Enclosures>);
-                Ok((many, gateway))
-            }
-            Err(error) => {
-                many.stop().await;
-                Err(error)
-            }
-        }
+        let gateway = many.begin(startup, &configs).await?;
+        // Cannot fail: this is the only `set`.
+        let _ = startup
+            .admin
+            .enclosures
+            .set(Arc::clone(&many) as Arc<dyn Enclosures>);
+        Ok((many, gateway))
     }
 
     async fn begin(&self, startup: &Startup, configs: &[NodeConfig]) -> Result<Gateway> {

@@ -157,6 +157,29 @@ async fn stop(mut child: Child) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_start_that_is_interrupted_leaves_no_process_behind() {
+    let folder = tempfile::tempdir().unwrap();
+    let data = folder.path().join("data");
+    let mut command = program(&["up", "--s3", "127.0.0.1:0", "--admin", "127.0.0.1:0"]);
+    command
+        .args(TINY)
+        .args(["--processes", "--data"])
+        .arg(&data);
+    let parent = command.stdout(Stdio::null()).spawn().unwrap();
+    let pids = eventually(|| async {
+        let text = std::fs::read(data.join("run.json")).unwrap_or_default();
+        let run: Value = serde_json::from_slice(&text).unwrap_or_default();
+        let pid = |at: usize| u32::try_from(run["enclosures"][at]["pid"].as_u64()?).ok();
+        (0..3).map(pid).collect::<Option<Vec<_>>>().ok_or(())
+    })
+    .await;
+    // A suspended child holds up the start, and is slow to exit.
+    kill("-STOP", pids[0]);
+    stop(parent).await;
+    assert!(!pids.iter().any(|pid| lives(*pid)), "{pids:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn output_that_is_full_closed_or_blocked_does_not_stop_the_server() {
     let full = || std::fs::File::create("/dev/full").unwrap().into();
     let closed = || std::io::pipe().unwrap().1.into();
