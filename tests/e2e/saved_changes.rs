@@ -201,6 +201,34 @@ async fn a_restore_does_not_finish_while_another_node_holds_a_newer_state_with_a
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restore_with_a_nas_volume_does_not_finish_without_the_changes_of_a_returned_node() {
+    let mut cluster = Cluster::start(&[&SMALL[..], &["--processes"]].concat()).await;
+    attach_volume(&cluster).await;
+    until_saved(&cluster).await;
+    cluster.kill_all().await;
+    begin_restore(&cluster, &["--latest"]).await;
+    // Enclosure 3 fails to start.
+    let lock = cluster.data().join("enclosures/3/lock");
+    std::fs::remove_file(&lock).unwrap();
+    std::fs::create_dir(&lock).unwrap();
+    cluster.up().await;
+    let status = async || cluster.admin(&["meta", "restore", "status"]).await.unwrap();
+    eventually(|| async { status().await["awaited"] == json!([3]) }).await;
+    eventually(|| cluster.admin(&["enclosure", "out", "3"])).await;
+    eventually(|| async { status().await["loading"] != true }).await;
+    assert!(status().await["awaited"][0].is_null());
+    cluster.stop().await;
+
+    std::fs::remove_dir(&lock).unwrap();
+    let error = try_to_finish(&mut cluster).await.unwrap_err();
+    assert!(error.contains("enclosure 3, which has returned"), "{error}");
+    cluster.kill_all().await;
+    begin_restore(&cluster, &["--latest"]).await;
+    try_to_finish(&mut cluster).await.unwrap();
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cluster_with_a_nas_volume_goes_back_in_time_only_with_consent() {
     let mut cluster = Cluster::start(&SMALL).await;
     let paths = ["before", "after"].map(|name| cluster.data().with_file_name(name));

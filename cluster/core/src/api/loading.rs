@@ -22,7 +22,8 @@ pub struct Loading {
     pub revision: u64,
     /// No state that was saved after this Unix time, in milliseconds, is loaded.
     pub until_ms: u64,
-    /// The enclosures that held replicas and have not made all their offers.
+    /// The enclosures that held replicas and have not made all their offers. Those that remain
+    /// once the partitions exist were given up.
     pub awaited: BTreeSet<EnclosureId>,
 }
 

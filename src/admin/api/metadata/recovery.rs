@@ -70,7 +70,12 @@ async fn describe(cluster: &Cluster) -> Result<Recovery, AdminError> {
     if view.is_recovering()
         && let Some(loading) = cluster.metadata.loading().await?
     {
-        recovery.awaited = loading.awaited.iter().map(|id| id.get()).collect();
+        let awaited = view.topology.enclosures.values().filter(|one| {
+            view.partitions.is_empty()
+                && one.state != EnclosureState::Out
+                && loading.awaited.contains(&one.id)
+        });
+        recovery.awaited = awaited.map(|one| one.id.get()).collect();
         let answers = timeout(LOADED_TIMEOUT, cluster.metadata.work().status());
         recovery.loading = view.partitions.is_empty() || !matches!(answers.await, Ok(Ok(_)));
     }

@@ -79,8 +79,10 @@ pub(super) async fn check(
     let latest = loading.filter(|one| one.folder.is_none() && one.until_ms == u64::MAX);
     let restored = Recency {
         saved_ms: recovery.backup_ms,
-        latest: latest.map(|one| (one.incarnation, one.revision)),
+        latest: latest.as_ref().map(|one| (one.incarnation, one.revision)),
     };
+    let loaded = latest.filter(|_| !view.partitions.is_empty());
+    let given_up = loaded.map(|one| one.awaited).unwrap_or_default();
     let drives = view.topology.drives.values();
     let drives = drives.filter(|drive| drive.state != DriveState::Replaced);
     let hosts = BTreeSet::from_iter(drives.map(|drive| drive.enclosure));
@@ -89,14 +91,17 @@ pub(super) async fn check(
     let own = cluster.admin.local.enclosures();
     asked.dedup_by(|one, other| own.contains(&one.id.get()) && own.contains(&other.id.get()));
     let answers = join_all(asked.iter().map(|one| ask(cluster, one))).await;
-    let mut states = Vec::new();
+    let (mut states, mut returned) = (Vec::new(), None);
     for (enclosure, answer) in asked.iter().zip(answers) {
         let (id, is_excused) = (
             enclosure.id,
             force || enclosure.state == EnclosureState::Out,
         );
         match answer {
-            Ok(state) => states.extend(state.map(|state| (id, state))),
+            Ok(state) => {
+                returned = returned.or(given_up.get(&id).copied());
+                states.extend(state.map(|state| (id, state)));
+            }
             // Below level 3, a node may run a release that lacks the route.
             Err(_) if is_excused || Level::new(view.level) < Level::THIRD => {}
             Err(error) => {
@@ -107,13 +112,16 @@ pub(super) async fn check(
             }
         }
     }
-    refusal(view.cluster, restored, &states).map_or(Ok(()), |text| Err(AdminError::conflict(text)))
+    let refusal = refusal(view.cluster, restored, &states, returned);
+    refusal.map_or(Ok(()), |text| Err(AdminError::conflict(text)))
 }
 
+/// `returned` is an enclosure that runs, but was out when the partitions were chosen.
 fn refusal(
     cluster: ClusterId,
     restored: Recency,
     states: &[(EnclosureId, SavedState)],
+    returned: Option<EnclosureId>,
 ) -> Option<String> {
     let (id, newest) =
         states
@@ -128,6 +136,11 @@ fn refusal(
             "enclosure {id} holds a newer state. Stop the cluster and restore there with {} \
              --replace {cluster}",
             newest.arguments
+        )
+    } else if let Some(returned) = returned {
+        format!(
+            "it was loaded without the saved changes of enclosure {returned}, which has returned. \
+             Stop the cluster and restore again with --latest --replace {cluster}"
         )
     } else if last_ms > restored.reach_ms() {
         format!(
@@ -174,7 +187,7 @@ mod tests {
                 };
                 (EnclosureId::new(id), state)
             });
-            refusal(ClusterId::new(1), restored, &states)
+            refusal(ClusterId::new(1), restored, &states, None)
         };
         for (restored, cause) in [
             (changes(100, 5), "enclosure 2 holds"),

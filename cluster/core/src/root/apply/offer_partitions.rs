@@ -34,16 +34,16 @@ pub(super) fn apply(
     for offer in offers {
         state.set(keys::offer(enclosure, offer), &(enclosure, offer))?;
     }
-    for id in loading.awaited.clone() {
-        let known = state.load::<Enclosure>(&keys::enclosure(id))?;
-        let is_out = known.is_none_or(|one| one.state == EnclosureState::Out);
-        if is_out || (complete && id == enclosure) {
-            loading.awaited.remove(&id);
-        }
-    }
-    state.set(keys::single(Kind::Loading), &loading)?;
-    if !complete || !loading.awaited.is_empty() {
+    if !complete {
         return Ok(RootReply::Done);
+    }
+    loading.awaited.remove(&enclosure);
+    state.set(keys::single(Kind::Loading), &loading)?;
+    for id in loading.awaited {
+        let known = state.load::<Enclosure>(&keys::enclosure(id))?;
+        if known.is_some_and(|one| one.state != EnclosureState::Out) {
+            return Ok(RootReply::Done);
+        }
     }
     let span = keys::all(Kind::Offer);
     let rows = typed::collect::<(EnclosureId, Offer)>(state.rows(), Table::Root, &span, usize::MAX);
