@@ -300,7 +300,7 @@ pub(crate) fn drives(drives: &[Drive]) -> String {
             usable,
             reclaimable,
             drive.shards.to_string(),
-            format!("{} times", drive.generation),
+            enfilade_host::plural::counted(drive.generation, "time", "times"),
             drive.scrub.as_ref().map_or("-".to_owned(), scrubbed),
             drive.label.clone().unwrap_or_else(|| "-".to_owned()),
             bay,
