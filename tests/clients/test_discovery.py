@@ -24,7 +24,8 @@ def get(url, ca=None, keys=None):
     if keys:
         pair = base64.b64encode(":".join(keys).encode()).decode()
         request.add_header("Authorization", f"Basic {pair}")
-    context = ssl.create_default_context(cafile=ca)
+    # Loading the system's authorities for each request would slow a flood to a trickle.
+    context = ssl.create_default_context(cafile=ca) if ca else None
     with urllib.request.urlopen(request, context=context, timeout=cluster.TIMEOUT) as response:
         return response.read().decode()
 
