@@ -36,6 +36,7 @@ pub(crate) async fn loses_nothing_that_is_on_drives(flags: &[&str]) {
     client.create_bucket().bucket(BUCKET).send().await.unwrap();
     // Written twice: what is dead before the backup is not taken for newer.
     put(&client, BUCKET, "kept/2", &bytes(99, LEN)).await;
+    let dead = cluster.admin(&["bucket", "extents", BUCKET]).await.unwrap();
     let mut objects = BTreeMap::new();
     for number in 0..OBJECTS {
         for (kind, len) in [("kept", LEN), ("small", 1000)] {
@@ -106,7 +107,15 @@ pub(crate) async fn loses_nothing_that_is_on_drives(flags: &[&str]) {
     until_told(&cluster).await;
     // All of the backup, also what was deleted and replaced after it.
     check(&client, &objects).await;
-    assert_eq!(keys(&report(&cluster, "--newer").await), newer);
+    // A write that has continued on another volume is listed for its abandoned append as well.
+    let extents = dead["extents"].as_array().unwrap();
+    let mut listed = report(&cluster, "--newer").await;
+    let mut seen = BTreeSet::new();
+    listed.retain(|row| match row["blob"] == dead["blob"] {
+        true => extents.iter().any(|it| it["volume"] == row["volume"]),
+        false => seen.insert(row["blob"].to_string()),
+    });
+    assert_eq!(keys(&listed), newer);
     assert_eq!(report(&cluster, "--gone").await, Vec::<Value>::new());
     for (log, len) in &held {
         let now = log.metadata().map(|log| log.len()).unwrap_or_default();
