@@ -82,9 +82,17 @@ pub(crate) async fn and_shrinkage_and_repair(flags: &[&str]) {
     // Shrinks: an enclosure is emptied, and that moves what its plan said.
     let planned = cluster.admin(&["plan", "drain", "2"]).await.unwrap();
     let before = total(&moves(&cluster).await);
-    let drained = cluster.admin(&["enclosure", "drain", "2"]).await.unwrap();
-    assert_eq!(drained["plan"]["unplaced"], 0, "{drained}");
-    assert_eq!(drained["plan"]["bytes"], planned["bytes"]);
+    // A shard that has just moved may report its new size between the two plans.
+    cluster.admin(&["rebalance", "pause"]).await.unwrap();
+    eventually(|| async {
+        let planned = cluster.admin(&["plan", "drain", "2"]).await.unwrap();
+        let drained = cluster.admin(&["enclosure", "drain", "2"]).await.unwrap();
+        assert_eq!(drained["plan"]["unplaced"], 0, "{drained}");
+        assert!(number(&planned, "bytes") > 0, "{planned}");
+        drained["plan"]["bytes"] == planned["bytes"]
+    })
+    .await;
+    cluster.admin(&["rebalance", "resume"]).await.unwrap();
     eventually(|| async { shards_in(&cluster, 2).await == 0 }).await;
     settle(&cluster).await;
     let (planned, moved) = (

@@ -94,7 +94,7 @@ async fn reconcile_once(context: &Context, later: &mut RecheckTimes, left: &mut 
         return;
     }
     let now = context.node.host().env.clock.now();
-    later.retain(|_, when| *when > now);
+    later.retain(|(drive, key), when| *when > now && !context.claims.is_source(*drive, *key));
     left.retain(|(drive, key), _| {
         let here = |engine: Arc<Engine>| engine.shard_stats(*key).is_some();
         let stays = context.engine(*drive).is_some_and(here);
@@ -115,9 +115,6 @@ async fn reconcile_once(context: &Context, later: &mut RecheckTimes, left: &mut 
         }
     }
     let ids: BTreeSet<VolumeId> = due.iter().map(|(_, shard)| shard.key.volume).collect();
-    if ids.is_empty() {
-        return;
-    }
     let Some(volumes) = context.volumes(&ids).await else {
         return;
     };
@@ -148,6 +145,7 @@ async fn reconcile_once(context: &Context, later: &mut RecheckTimes, left: &mut 
             later.insert((engine.id(), shard.key), again);
         }
     }
+    context.claims.forget_sources(view.revision);
 }
 
 /// Whether the root group assigns the shard's member to another drive: the shard was moved away, or

@@ -503,6 +503,7 @@ async fn watch_root(context: Arc<Context>) {
         match watched {
             Ok(view) if view.revision > since => {
                 context.node.learn(Arc::clone(&view));
+                context.claims.note_sources(&view);
                 context.view.send_replace(view);
             }
             Ok(_) => {}

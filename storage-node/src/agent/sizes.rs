@@ -34,9 +34,13 @@ impl SizeReporter {
             let (shard, ShardKey { volume, member }) =
                 (engines.get(&drive)?.shard_stats(key)?, key);
             let intent = view.moves.intent(volume, member);
-            let partial = intent.is_some_and(|one| one.to == drive && one.stage == Stage::Make);
+            // Only the member reports: a move copies no orphans, so the two logs may differ.
+            let is_other = match intent.filter(|one| one.stage == Stage::Make) {
+                Some(intent) => intent.to == drive,
+                None => context.claims.is_source(drive, key),
+            };
             // A log that lacks fragments would understate what its rebuild needs.
-            let unsure = partial || shard.damaged > 0 || shard.doubtful;
+            let unsure = is_other || shard.damaged > 0 || shard.doubtful;
             (!unsure && !context.claims.is_others(drive, key))
                 .then(|| ShardHeartbeat::live_size(volume, member, live_bytes(&shard)))
         };

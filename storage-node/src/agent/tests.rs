@@ -109,13 +109,17 @@ fn volume(epoch: u64, state: VolumeState) -> Volume {
 
 impl Rig {
     async fn new() -> Self {
+        Self::with(fast()).await
+    }
+
+    async fn with(settings: Settings) -> Self {
         let drives = [MemoryDrive::default(), MemoryDrive::default()];
         for (drive, id) in drives.iter().zip(DRIVES) {
             superblock::store(drive, &block(id)).unwrap();
         }
         let root = Arc::new(FakeRoot::default());
         root.set_volume(volume(1, VolumeState::Open));
-        Self::start(root, drives, fast()).await
+        Self::start(root, drives, settings).await
     }
 
     async fn start(root: Arc<FakeRoot>, drives: [MemoryDrive; 2], settings: Settings) -> Self {

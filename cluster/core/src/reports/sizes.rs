@@ -15,8 +15,8 @@ use crate::bugs::Bug;
 const UNIT: u64 = 1024;
 /// The size of a member that has not been reported.
 const UNKNOWN: u32 = u32::MAX;
-/// Changes below this fraction are ignored. Until the source of a move is dropped, two nodes report
-/// the member, with slightly different sizes.
+/// Changes below this fraction are ignored. Until the source of a move learns of it, two nodes
+/// report the member, with slightly different sizes.
 const NOISE: u32 = 128;
 /// The denominator of [`LiveSizes::shares`].
 const WHOLE: u128 = 1 << 20;

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use enfilade_core::api::damage;
-use enfilade_core::api::root::LedgerRange;
+use enfilade_core::api::root::{LedgerRange, RootView};
 use enfilade_placement::{BlobId, DriveId, Volume, VolumeState};
 use parking_lot::{Mutex, MutexGuard};
 
@@ -25,6 +25,9 @@ struct ClaimTable {
     worked: BTreeMap<(DriveId, ShardKey), bool>,
     /// Shards known to have been left behind by a move.
     left: BTreeSet<(DriveId, ShardKey)>,
+    /// Sources of moves whose outcome has not been looked up, each with the last revision that
+    /// listed its move.
+    sources: BTreeMap<(DriveId, ShardKey), u64>,
     /// Shards that this process has seen as members since a restore was finished.
     members: BTreeSet<(DriveId, ShardKey)>,
 }
@@ -62,6 +65,25 @@ impl Claims {
         } else {
             held.left.remove(&(drive, key));
         }
+    }
+
+    /// Records the sources of a view's moves. Must precede the publication of that view.
+    pub(in crate::agent) fn note_sources(&self, view: &RootView) {
+        let sources = view.moves.intents.iter().filter_map(|intent| {
+            let (volume, member) = (intent.volume, intent.member);
+            Some(((intent.from?, ShardKey { volume, member }), view.revision))
+        });
+        self.held().sources.extend(sources);
+    }
+
+    /// Whether a shard is the source of a move whose outcome has not been looked up.
+    pub(in crate::agent) fn is_source(&self, drive: DriveId, key: ShardKey) -> bool {
+        self.held().sources.contains_key(&(drive, key))
+    }
+
+    /// Forgets the sources of the moves that had ended by a revision.
+    pub(in crate::agent) fn forget_sources(&self, revision: u64) {
+        self.held().sources.retain(|_, listed| *listed >= revision);
     }
 
     /// Records whether a shard has been a member since a restore was finished.

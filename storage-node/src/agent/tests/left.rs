@@ -1,6 +1,6 @@
 //! The shard that a move leaves behind on its source (PROTOCOLS 21).
 
-use enfilade_core::api::moves::{Flip, Reason};
+use enfilade_core::api::moves::{Flip, Intent, Reason, Stage};
 use enfilade_core::api::root::{LedgerRange, RootCommand};
 use enfilade_core::testing::until;
 
@@ -121,4 +121,57 @@ async fn a_shard_that_was_left_behind_goes_with_the_orphan_that_only_it_holds() 
     })
     .await;
     ward.stop().await;
+}
+
+/// PROTOCOLS 15.
+#[tokio::test(start_paused = true)]
+async fn the_source_of_a_move_reports_its_size_only_while_it_is_the_member() {
+    let second = Duration::from_secs(1);
+    for is_flipped in [true, false] {
+        let settings = Settings {
+            orphan_interval: second * 600,
+            garbage_interval: second,
+            ..fast()
+        };
+        let (rig, to) = (Rig::with(settings).await, DriveId::new(99));
+        let key = ShardKey {
+            volume: VOLUME,
+            member: 0,
+        };
+        rig.append(0, 1).await.unwrap();
+        let engine = rig.node.engine_of(DRIVES[0]).unwrap();
+        engine.trust(key).await.unwrap();
+        rig.root.set_volume(volume(2, VolumeState::Sealed));
+        // Whether any heartbeat of the next two rounds has the size.
+        let reports = async || {
+            tokio::time::sleep(second / 20).await;
+            let before = rig.root.beats().len();
+            tokio::time::sleep(second * 2).await;
+            let beats = rig.root.beats().split_off(before);
+            assert!(!beats.is_empty());
+            let mut shards = beats.iter().flat_map(|beat| &beat.shards);
+            shards.any(|shard| shard.member == 0 && shard.is_live_size())
+        };
+        assert!(reports().await);
+        rig.root.set_intent(Intent {
+            id: enfilade_placement::IntentId::new(1),
+            volume: VOLUME,
+            member: 0,
+            from: Some(DRIVES[0]),
+            to,
+            reason: Reason::Rebalance,
+            stage: Stage::Make,
+            suspects: Vec::new(),
+        });
+        assert!(reports().await);
+        if is_flipped {
+            let mut moved = volume(3, VolumeState::Sealed);
+            moved.members[0] = Some(to);
+            rig.root.set_volume(moved);
+        }
+        rig.root.end_intents();
+        assert_eq!(reports().await, !is_flipped);
+        let left = rig.agent.context.claims.left_behind();
+        assert_eq!(left.contains(&(DRIVES[0], key)), is_flipped);
+    }
 }

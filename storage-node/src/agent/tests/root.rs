@@ -118,6 +118,10 @@ impl FakeRoot {
         self.change(|state| state.moves.intents.push(intent));
     }
 
+    pub(super) fn end_intents(&self) {
+        self.change(|state| state.moves.intents.clear());
+    }
+
     pub(super) fn asked(&self) -> usize {
         self.state().asked.len()
     }
