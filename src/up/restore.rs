@@ -16,8 +16,8 @@ use crate::role::{incarnation, restore};
 use crate::up::copies;
 use crate::up::description::{Description, Member};
 
-/// Restores the cluster's metadata from a backup, as a single replica on the first enclosure. A
-/// multi-process cluster adds the other replicas once it runs.
+/// Restores the cluster's metadata from a backup, as a single replica on the first enclosure that
+/// is present. A multi-process cluster adds the other replicas once it runs.
 ///
 /// # Errors
 /// When the cluster is running, metadata exists and `--replace` is absent, or the backup is corrupt
@@ -45,10 +45,10 @@ pub(crate) fn restore(from: Saved<'_>, data: &Path, consent: Consent) -> Result<
         .map(|member| layout.meta(member.id));
     let used = metas.find(|meta| incarnation::is_used(meta));
     restore::check_replace(description.cluster, used.as_deref(), consent.replace)?;
-    let first = description
-        .members
-        .first()
-        .context("cannot restore: the cluster has no enclosure")?;
+    let is_present = |one: &&Member| !description.processes || layout.node_config(one.id).exists();
+    let first = description.members.iter().find(is_present).context(
+        "cannot restore: no enclosure has its node.toml; put the folder of an enclosure back",
+    )?;
     let address = match description.processes {
         false => String::new(),
         true => {
