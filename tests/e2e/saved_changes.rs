@@ -200,12 +200,114 @@ async fn a_restore_does_not_finish_while_another_node_holds_a_newer_state_with_a
     cluster.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_restore_with_a_nas_volume_does_not_finish_without_the_changes_of_a_returned_node() {
+/// The saved changes of the only partition on the drive of an enclosure.
+fn chain(data: &Path, enclosure: u32) -> PathBuf {
+    data.join(format!(
+        "enclosures/{enclosure}/drives/0/meta-backups/changes/1/1"
+    ))
+}
+
+/// A stopped cluster with a NAS volume, whose last write only enclosure 3 has saved.
+async fn saved_by_one() -> Cluster {
     let mut cluster = Cluster::start(&[&SMALL[..], &["--processes"]].concat()).await;
     attach_volume(&cluster).await;
+    let (client, data) = (cluster.client(), cluster.data());
+    client.create_bucket().bucket("later").send().await.unwrap();
+    until_saved(&cluster).await;
+    put(&client, "later", "last-stub", &body(0)).await;
     until_saved(&cluster).await;
     cluster.kill_all().await;
+    let chains = Vec::from_iter((1..=4).map(|id| chain(&data, id)));
+    let whole = chains.iter().find(|one| holds(one, b"last-stub")).unwrap();
+    let kept = data.with_file_name("kept");
+    std::fs::rename(whole, &kept).unwrap();
+    let _ = std::fs::remove_dir_all(chain(&data, 3));
+    for folder in chains.into_iter().filter(|folder| folder.exists()) {
+        lose_from(folder, b"last-stub");
+    }
+    std::fs::create_dir_all(chain(&data, 3)).unwrap();
+    std::fs::rename(kept, chain(&data, 3)).unwrap();
+    cluster
+}
+
+/// Cuts off the files of a chain where they first hold some text.
+fn lose_from(folder: PathBuf, text: &[u8]) {
+    for file in std::fs::read_dir(folder).unwrap() {
+        let path = file.unwrap().path();
+        let bytes = std::fs::read(&path).unwrap();
+        if let Some(end) = bytes.windows(text.len()).position(|window| window == text) {
+            std::fs::write(path, &bytes[..end]).unwrap();
+        }
+    }
+}
+
+/// Requires that `finish` is refused for the changes of enclosure 3, and stops the cluster.
+async fn assert_refused(cluster: &mut Cluster) {
+    let error = try_to_finish(cluster).await.unwrap_err();
+    let cause = "holds later changes of partition 1";
+    assert!(error.contains(cause), "{error}");
+    cluster.kill_all().await;
+}
+
+async fn assert_restored(mut cluster: Cluster) {
+    begin_restore(&cluster, &["--latest"]).await;
+    try_to_finish(&mut cluster).await.unwrap();
+    assert!(get(&cluster.client(), "later", "last-stub").await == body(0));
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restore_with_a_nas_volume_does_not_finish_without_late_or_damaged_changes() {
+    let mut cluster = saved_by_one().await;
+    let data = cluster.data();
+    let (drive, away) = (
+        data.join("enclosures/3/drives/0"),
+        data.with_file_name("away"),
+    );
+    begin_restore(&cluster, &["--latest"]).await;
+    std::fs::rename(&drive, &away).unwrap();
+    cluster.up().await;
+    let status = async || cluster.admin(&["meta", "restore", "status"]).await.unwrap();
+    eventually(|| async { status().await["loading"] != true }).await;
+    cluster.stop().await;
+    std::fs::rename(&away, &drive).unwrap();
+    assert_refused(&mut cluster).await;
+
+    let invert_bases = || {
+        for file in std::fs::read_dir(chain(&data, 3)).unwrap().flatten() {
+            if file.file_name().to_str().unwrap().starts_with("base-") {
+                let mut bytes = std::fs::read(file.path()).unwrap();
+                *bytes.last_mut().unwrap() ^= 0xff;
+                std::fs::write(file.path(), bytes).unwrap();
+            }
+        }
+    };
+    invert_bases();
+    begin_restore(&cluster, &["--latest"]).await;
+    assert_refused(&mut cluster).await;
+    invert_bases();
+    assert_restored(cluster).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_cluster_is_restored_without_the_folder_of_its_first_enclosure() {
+    let mut cluster = Cluster::start(&[&SMALL[..], &["--processes"]].concat()).await;
+    let client = cluster.client();
+    client.create_bucket().bucket(BUCKET).send().await.unwrap();
+    put(&client, BUCKET, "key", &body(1)).await;
+    until_saved(&cluster).await;
+    cluster.kill_all().await;
+    std::fs::remove_dir_all(cluster.data().join("enclosures/1")).unwrap();
+    begin_restore(&cluster, &["--latest"]).await;
+    cluster.up().await;
+    eventually(|| cluster.admin(&["meta", "restore", "finish", "--force"])).await;
+    assert!(get(&cluster.client(), BUCKET, "key").await == body(1));
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restore_with_a_nas_volume_does_not_finish_without_the_changes_of_a_returned_node() {
+    let mut cluster = saved_by_one().await;
     begin_restore(&cluster, &["--latest"]).await;
     // Enclosure 3 fails to start.
     let lock = cluster.data().join("enclosures/3/lock");
@@ -220,12 +322,8 @@ async fn a_restore_with_a_nas_volume_does_not_finish_without_the_changes_of_a_re
     cluster.stop().await;
 
     std::fs::remove_dir(&lock).unwrap();
-    let error = try_to_finish(&mut cluster).await.unwrap_err();
-    assert!(error.contains("enclosure 3, which has returned"), "{error}");
-    cluster.kill_all().await;
-    begin_restore(&cluster, &["--latest"]).await;
-    try_to_finish(&mut cluster).await.unwrap();
-    cluster.stop().await;
+    assert_refused(&mut cluster).await;
+    assert_restored(cluster).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

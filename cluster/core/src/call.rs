@@ -22,7 +22,7 @@ use crate::api::garbage::{GarbageEntry, GarbageQuery};
 use crate::api::heartbeat::{DriveReport, GatewayHeartbeat, Heartbeat, HeartbeatReply};
 use crate::api::key::{ObjectKey, RowPrefix};
 use crate::api::level::Level;
-use crate::api::loading::Loading;
+use crate::api::loading::{LoadedEntries, Loading};
 use crate::api::pending::{DueVolumes, PendingAnswer, PendingCall};
 use crate::api::qos::{Allotments, DemandReport};
 use crate::api::query::{
@@ -292,6 +292,8 @@ pub enum Call {
         /// The partition.
         partition: PartitionId,
     },
+    /// Reads the states that a restore has chosen for the partitions.
+    LoadedEntries,
 }
 
 /// The response to a [`Call`].
@@ -381,6 +383,8 @@ pub enum Answer {
     Loading(Option<Loading>),
     /// The response to [`Call::DeadVolumes`].
     DeadVolumes(DueVolumes),
+    /// The response to [`Call::LoadedEntries`].
+    LoadedEntries(LoadedEntries),
 }
 
 impl Answer {
@@ -438,6 +442,7 @@ impl Call {
             | Self::Demand(_)
             | Self::FoundShards(_)
             | Self::Loading
+            | Self::LoadedEntries
             | Self::Documents(_)
             | Self::DriveReports => Some(PartitionId::ROOT),
         }
@@ -465,6 +470,7 @@ impl Call {
             | Self::Retention
             | Self::References { .. }
             | Self::Loading
+            | Self::LoadedEntries
             | Self::DeadVolumes { .. } => Level::THIRD,
             _ => Level::FIRST,
         }
@@ -499,7 +505,7 @@ impl Call {
             Self::Heartbeat(_) => "heartbeat",
             Self::Groups => "groups",
             Self::Blob { .. } | Self::References { .. } => "blob",
-            Self::Loading => "loading",
+            Self::Loading | Self::LoadedEntries => "loading",
             Self::LedgerOf(_) => "ledger_of",
             Self::Versions { .. } => "versions",
             Self::Usage { .. } | Self::Usages { .. } => "usage",

@@ -78,6 +78,7 @@ pub fn answer(
             Answer::DeadVolumes(volumes.map_err(failed)?)
         }
         Call::Loading => Answer::Loading(root::read::loading(rows).map_err(failed)?),
+        Call::LoadedEntries => Answer::LoadedEntries(root::read::loaded(rows).map_err(failed)?),
         Call::Documents(query) => {
             Answer::Documents(root::documents::page(rows, query).map_err(failed)?)
         }

@@ -2,6 +2,7 @@
 
 use enfilade_core::api::loading::{Loading, Offer};
 use enfilade_core::backup::changes::{Frame, Place, Point, Range};
+use enfilade_core::call::{Answer, Call};
 use enfilade_placement::{BucketId, ClusterId, EnclosureId, Epoch, Incarnation, PartitionId};
 
 use super::Lines;
@@ -51,5 +52,8 @@ fn commands_and_saved_changes_keep_their_encodings() {
     lines.add("frame-end", &Frame::End(3));
     lines.add("frame-commands", &Frame::Commands(rows));
     lines.add("frame-point", &Frame::Point(point));
+    lines.add("loaded-entries", &Call::LoadedEntries);
+    let entries = [(PartitionId::new(1), 2)].into();
+    lines.add("loaded-entries-answer", &Answer::LoadedEntries(entries));
     lines.compare("level3-restore.txt");
 }

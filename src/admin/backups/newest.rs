@@ -4,11 +4,13 @@
 //! Any older state may lack its only copy.
 
 use std::cmp::Reverse;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use enfilade_cluster::backup::{self, SavedRoot};
+use enfilade_core::api::loading::{LoadedEntries, Loading};
+use enfilade_core::backup::changes::Chain;
 use enfilade_host::shell;
-use enfilade_placement::{ClusterId, Incarnation};
+use enfilade_placement::{ClusterId, Incarnation, PartitionId};
 use enfilade_storage_node::drive::file::{BACKUPS, FileDrive};
 use serde::{Deserialize, Serialize};
 
@@ -80,6 +82,21 @@ pub fn on_drives(cluster: ClusterId, drives: &[PathBuf]) -> Option<SavedState> {
             arguments: folder.map_or("--latest".to_owned(), |path| shell::quote(&path)),
         })
     })
+}
+
+/// A partition of which a drive has saved more than the restore has loaded. Blocks.
+pub(crate) fn ahead(
+    drive: &Path,
+    loading: &Loading,
+    loaded: &LoadedEntries,
+) -> Option<PartitionId> {
+    let mut chains = Chain::find(&drive.join(BACKUPS), 0);
+    chains.retain(|one| one.incarnation == loading.incarnation && one.group != PartitionId::ROOT);
+    let is_ahead = |chain: &&Chain| {
+        let last = chain.last_point(loading.revision);
+        last.map(|point| point.place.index) > loaded.get(&chain.group).copied()
+    };
+    chains.iter().find(is_ahead).map(|chain| chain.group)
 }
 
 #[cfg(test)]

@@ -3,12 +3,15 @@
 //! Such a restore begins with a root state that has no partitions. Each node offers the states that
 //! it can load, and the root group chooses among them once it has heard every former host.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use enfilade_placement::{EnclosureId, Incarnation, PartitionId};
 use serde::{Deserialize, Serialize};
 
 use crate::backup::changes::Range;
+
+/// The [`Offer::index`] of the state that was chosen for each partition.
+pub type LoadedEntries = BTreeMap<PartitionId, u64>;
 
 /// The source of the partitions, and the progress of the offers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -301,6 +301,11 @@ pub trait MetadataClient: Send + Sync + 'static {
         Ok(None)
     }
 
+    /// Returns the last log entry of each partition that the nodes load, until the recovery ends.
+    async fn loaded_entries(&self) -> Result<loading::LoadedEntries> {
+        Ok(loading::LoadedEntries::new())
+    }
+
     /// Lists, in order, the shards that nodes have reported since a restore, with their drives.
     async fn found_shards(&self, _query: FoundQuery) -> Result<Vec<(DriveId, FoundShard)>> {
         Ok(Vec::new())

@@ -197,6 +197,18 @@ impl Chain {
         }
     }
 
+    /// The last readable point that was saved under at most this revision, even if damage to
+    /// earlier files keeps it from being restored.
+    pub fn last_point(&self, revision: u64) -> Option<Point> {
+        let admitted = |frame| match frame {
+            Frame::Point(point) if point.revision <= revision => Some(point),
+            _ => None,
+        };
+        let logs = self.files().into_iter().filter(|file| file.1 != Kind::Base);
+        logs.rev()
+            .find_map(|file| frames(&self.path(file)).filter_map(admitted).last())
+    }
+
     /// Cuts a log off after its last point, so that it can be continued. Returns the number and the
     /// length of the frames that remain; none if the file must be created.
     pub fn mend(&self, file: (u64, Kind)) -> Result<(u64, u64), BackupError> {

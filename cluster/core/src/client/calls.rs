@@ -20,7 +20,7 @@ use crate::api::garbage::{GarbageAck, GarbageEntry, GarbageQuery};
 use crate::api::heartbeat::{DriveReport, GatewayHeartbeat, Heartbeat, HeartbeatReply};
 use crate::api::key::{ObjectKey, RowPrefix};
 use crate::api::level::Level;
-use crate::api::loading::Loading;
+use crate::api::loading::{LoadedEntries, Loading};
 use crate::api::pending::{DueGarbage, DueVolumes, PendingAnswer, PendingCall};
 use crate::api::qos::{Allotments, DemandReport};
 use crate::api::query::{
@@ -503,6 +503,11 @@ impl<T: Transport> MetadataClient for Client<T> {
         }
         let call = Call::Loading;
         expect!(&call, self.ask_root(&call).await?, Answer::Loading)
+    }
+
+    async fn loaded_entries(&self) -> Result<LoadedEntries> {
+        let call = Call::LoadedEntries;
+        expect!(&call, self.ask_root(&call).await?, Answer::LoadedEntries)
     }
 
     async fn found_shards(&self, query: FoundQuery) -> Result<Vec<(DriveId, FoundShard)>> {

@@ -80,7 +80,8 @@ pub(super) enum Kind {
     PoolSerial = 30,
     /// Singleton: the plan of a restore whose partitions the nodes load. Level 3, like the next.
     Loading = 31,
-    /// `enclosure (4), partition (4), epoch (8)`: a state that the node can load.
+    /// `enclosure (4), partition (4), epoch (8)`: a state that the node can load. The chosen ones
+    /// stay until the recovery ends.
     Offer = 32,
 }
 

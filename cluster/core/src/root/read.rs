@@ -8,6 +8,7 @@ use enfilade_placement::{
 use serde::de::DeserializeOwned;
 
 use crate::api::command::GroupTime;
+use crate::api::loading::{LoadedEntries, Loading, Offer};
 use crate::api::moves::{Intent, Moves};
 use crate::api::replicas::{ReplicaChange, Replicas};
 use crate::api::restore::{FoundQuery, FoundShard};
@@ -269,8 +270,21 @@ pub fn found_shards(
 ///
 /// # Errors
 /// When rows cannot be read or decoded.
-pub fn loading(rows: &dyn Rows) -> Result<Option<crate::api::loading::Loading>, RowsError> {
+pub fn loading(rows: &dyn Rows) -> Result<Option<Loading>, RowsError> {
     typed::load(rows, Table::Root, &keys::single(Kind::Loading))
+}
+
+/// The states that a restore has chosen; none before it has.
+pub(crate) fn loaded(rows: &dyn Rows) -> Result<LoadedEntries, RowsError> {
+    if typed::is_empty(rows, Table::Root, &keys::all(Kind::Partition))? {
+        return Ok(LoadedEntries::new());
+    }
+    let span = keys::all(Kind::Offer);
+    let offers = typed::collect::<(EnclosureId, Offer)>(rows, Table::Root, &span, usize::MAX)?;
+    let entries = offers
+        .iter()
+        .map(|(_, (_, one))| (one.partition, one.index));
+    Ok(entries.collect())
 }
 
 /// The volumes that are open, suspended or sealing.

@@ -2,15 +2,20 @@
 //! name, while some enclosure holds a newer one (PROTOCOLS 9).
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow};
 use axum::response::{IntoResponse, Response};
 use enfilade_core::api::level::Level;
+use enfilade_core::api::loading::Loading;
 use enfilade_core::api::root::RootView;
 use enfilade_core::env;
-use enfilade_placement::{ClusterId, DriveState, Enclosure, EnclosureId, EnclosureState};
-use futures::future::join_all;
+use enfilade_placement::{
+    ClusterId, DriveState, Enclosure, EnclosureId, EnclosureState, PartitionId,
+};
+use futures::future::{join_all, try_join_all};
+use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use crate::api::error::AdminError;
@@ -20,19 +25,33 @@ use crate::backups::newest::{self, Recency, SavedState};
 use crate::client::AdminClient;
 use crate::status::duration;
 
-/// The time that a process has to read the root state from its drives.
+/// The time that a process has to read the root state and the ends of the logs on its drives.
 const READ_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How long a process waits for its drives to open, and the pause between two looks.
 const START_TIMEOUT: Duration = Duration::from_secs(20);
 const START_POLL: Duration = Duration::from_millis(200);
 
+/// What the drives of a process hold.
+#[derive(Serialize, Deserialize)]
+struct Holdings {
+    newest: Option<SavedState>,
+    /// A partition with changes that the restore has not loaded.
+    ahead: Option<PartitionId>,
+}
+
+/// The plan of the restore, if it rolls forward to the last changes on the drives.
+async fn latest(cluster: &Cluster) -> Result<Option<Loading>, AdminError> {
+    let loading = cluster.metadata.loading().await?;
+    Ok(loading.filter(|one| one.folder.is_none() && one.until_ms == u64::MAX))
+}
+
 /// Returns the newest state on the drives of this process.
 pub(super) async fn newest(cluster: Cluster) -> Result<Response, AdminError> {
     Ok(Json(local(&cluster).await?).into_response())
 }
 
-async fn local(cluster: &Cluster) -> Result<Option<SavedState>, AdminError> {
+async fn local(cluster: &Cluster) -> Result<Holdings, AdminError> {
     let deadline = Instant::now() + START_TIMEOUT;
     while cluster.admin.ready.get().is_none() || cluster.admin.local.is_opening() {
         if Instant::now() > deadline {
@@ -44,11 +63,22 @@ async fn local(cluster: &Cluster) -> Result<Option<SavedState>, AdminError> {
         cluster.view().await?.cluster,
         cluster.admin.local.folders().drives,
     );
-    let found = env::spawn_blocking(move || newest::on_drives(id, &drives)).await;
-    found.map_err(|error| AdminError::unavailable(error.to_string()))
+    let mut scans = Vec::new();
+    if let Some(loading) = latest(cluster).await? {
+        let plan = Arc::new((loading, cluster.metadata.loaded_entries().await?));
+        scans.extend(drives.iter().cloned().map(|drive| {
+            let plan = Arc::clone(&plan);
+            env::spawn_blocking(move || newest::ahead(&drive, &plan.0, &plan.1))
+        }));
+    }
+    let newest = env::spawn_blocking(move || newest::on_drives(id, &drives));
+    let found = tokio::try_join!(newest, try_join_all(scans));
+    let (newest, ahead) = found.map_err(|error| AdminError::unavailable(error.to_string()))?;
+    let ahead = ahead.into_iter().flatten().min();
+    Ok(Holdings { newest, ahead })
 }
 
-async fn ask(cluster: &Cluster, enclosure: &Enclosure) -> anyhow::Result<Option<SavedState>> {
+async fn ask(cluster: &Cluster, enclosure: &Enclosure) -> anyhow::Result<Holdings> {
     let asked = async {
         if cluster
             .admin
@@ -75,14 +105,11 @@ pub(super) async fn check(
     let Some(recovery) = view.recovery.filter(|_| view.is_recovering()) else {
         return Ok(());
     };
-    let loading = cluster.metadata.loading().await?;
-    let latest = loading.filter(|one| one.folder.is_none() && one.until_ms == u64::MAX);
+    let latest = latest(cluster).await?;
     let restored = Recency {
         saved_ms: recovery.backup_ms,
-        latest: latest.as_ref().map(|one| (one.incarnation, one.revision)),
+        latest: latest.map(|one| (one.incarnation, one.revision)),
     };
-    let loaded = latest.filter(|_| !view.partitions.is_empty());
-    let given_up = loaded.map(|one| one.awaited).unwrap_or_default();
     let drives = view.topology.drives.values();
     let drives = drives.filter(|drive| drive.state != DriveState::Replaced);
     let hosts = BTreeSet::from_iter(drives.map(|drive| drive.enclosure));
@@ -91,16 +118,16 @@ pub(super) async fn check(
     let own = cluster.admin.local.enclosures();
     asked.dedup_by(|one, other| own.contains(&one.id.get()) && own.contains(&other.id.get()));
     let answers = join_all(asked.iter().map(|one| ask(cluster, one))).await;
-    let (mut states, mut returned) = (Vec::new(), None);
+    let (mut states, mut ahead) = (Vec::new(), None);
     for (enclosure, answer) in asked.iter().zip(answers) {
         let (id, is_excused) = (
             enclosure.id,
             force || enclosure.state == EnclosureState::Out,
         );
         match answer {
-            Ok(state) => {
-                returned = returned.or(given_up.get(&id).copied());
-                states.extend(state.map(|state| (id, state)));
+            Ok(held) => {
+                ahead = ahead.or(held.ahead.map(|partition| (id, partition)));
+                states.extend(held.newest.map(|state| (id, state)));
             }
             // Below level 3, a node may run a release that lacks the route.
             Err(_) if is_excused || Level::new(view.level) < Level::THIRD => {}
@@ -112,16 +139,16 @@ pub(super) async fn check(
             }
         }
     }
-    let refusal = refusal(view.cluster, restored, &states, returned);
+    let refusal = refusal(view.cluster, restored, &states, ahead);
     refusal.map_or(Ok(()), |text| Err(AdminError::conflict(text)))
 }
 
-/// `returned` is an enclosure that runs, but was out when the partitions were chosen.
+/// `ahead` is an enclosure that has saved more of a partition than was loaded.
 fn refusal(
     cluster: ClusterId,
     restored: Recency,
     states: &[(EnclosureId, SavedState)],
-    returned: Option<EnclosureId>,
+    ahead: Option<(EnclosureId, PartitionId)>,
 ) -> Option<String> {
     let (id, newest) =
         states
@@ -137,10 +164,11 @@ fn refusal(
              --replace {cluster}",
             newest.arguments
         )
-    } else if let Some(returned) = returned {
+    } else if let Some((id, partition)) = ahead {
         format!(
-            "it was loaded without the saved changes of enclosure {returned}, which has returned. \
-             Stop the cluster and restore again with --latest --replace {cluster}"
+            "enclosure {id} holds later changes of partition {partition}, which were absent or \
+             damaged when it was loaded. Stop the cluster and restore again with all drives \
+             present and --latest --replace {cluster}"
         )
     } else if last_ms > restored.reach_ms() {
         format!(

@@ -51,7 +51,11 @@ pub(super) fn apply(
     let Some((chosen, backup_ms)) = choose(&all) else {
         return Ok(RootReply::Done);
     };
+    for key in offered {
+        state.unset(key)?;
+    }
     for (host, offer) in chosen {
+        state.set(keys::offer(*host, offer), &(host, offer))?;
         let partition = Partition {
             id: offer.partition,
             epoch: offer.range.epoch,
@@ -61,9 +65,6 @@ pub(super) fn apply(
             change: state.head.root_replicas.1,
         };
         state.set(keys::partition(partition.id), &partition)?;
-    }
-    for key in offered {
-        state.unset(key)?;
     }
     state.set_recovery(Some(Recovery {
         backup_ms: backup_ms.min(recovery.backup_ms),

@@ -304,9 +304,13 @@ pub(super) fn end(state: &mut State<'_, '_>, without: &[DriveId]) -> Result<Root
             false => "stop their nodes and run `enfilade enclosure out ID`",
         };
         let text = format!(
-            "{count} drives have not reported their shards, such as {id}: wait for them, or {next}"
+            "drives have not reported their shards ({count} left, such as {id}): wait, or {next}"
         );
         return Err(RootRefusal::Unfit(text).into());
+    }
+    let chosen = keys::all(Kind::Offer);
+    for key in typed::keys(state.rows(), Table::Root, &chosen, usize::MAX)? {
+        state.unset(key)?;
     }
     let now = state::clock(state.rows())?.now;
     let kept_until = Some(GroupTime(now.0.saturating_add(KEPT_MS)));
