@@ -7,7 +7,7 @@ SHELL := /bin/bash
 export PATH := $(or $(CARGO_HOME),$(HOME)/.cargo)/bin:$(PATH)
 CARGO_FLAGS := --release --locked
 TEST_FLAGS := $(CARGO_FLAGS) --config .cargo/test.toml --workspace --no-fail-fast
-TEST := scripts/test.sh $(if $(ARGS),,--all) $(TEST_FLAGS) $(ARGS)
+TEST = scripts/test.sh $(if $(ARGS),,--all) $(TEST_FLAGS) $(ARGS)
 
 SIM := scripts/build.sh run $(CARGO_FLAGS) --config .cargo/sim.toml -p chaos-sim --
 SEEDS := 100
@@ -63,6 +63,7 @@ sim-bugs: setup
 # ten times; fifty power cuts on a file system that drops unsynced writes; 512 concurrent clients;
 # growing and shrinking under load, measuring the impact on clients; gray failures; a faulty tier;
 # re-encoding; and ageing. FROM adds a rolling upgrade from an older binary: make soak FROM=/path/to/enfilade
+soak: TEST_FLAGS += --config .cargo/soak.toml
 soak: setup
 	@seed=$${PROPTEST_RNG_SEED:-$$RANDOM}; echo "PROPTEST_RNG_SEED=$$seed"; \
 	  ENFILADE_SOAK=1 PROPTEST_RNG_SEED=$$seed $(TEST)
