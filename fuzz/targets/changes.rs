@@ -54,10 +54,13 @@ fn check(input: &[u8]) -> Result<(), Box<dyn std::error::Error>> {
     bytes.truncate(bytes.len().saturating_sub(usize::from(*torn)));
     std::fs::write(chain.path(file), bytes)?;
     let before = points(&chain);
+    assert!(before.is_empty() || chain.last_point(0).is_some());
     chain.mend(file)?;
     assert_eq!(points(&chain), before);
 
     std::fs::write(chain.path((0, Kind::Base)), input)?;
+    std::fs::write(chain.path((256, Kind::Log)), input)?;
+    let _ = chain.last_point(u64::MAX);
     let _ = (chain.head(0), chain.read_base(0, &mut |_, _| Ok(())));
     Ok(())
 }

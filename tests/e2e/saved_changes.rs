@@ -244,7 +244,7 @@ fn lose_from(folder: PathBuf, text: &[u8]) {
 /// Requires that `finish` is refused for the changes of enclosure 3, and stops the cluster.
 async fn assert_refused(cluster: &mut Cluster) {
     let error = try_to_finish(cluster).await.unwrap_err();
-    let cause = "holds later changes of partition 1";
+    let cause = "holds later changes of group 1";
     assert!(error.contains(cause), "{error}");
     cluster.kill_all().await;
 }

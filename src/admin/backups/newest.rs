@@ -84,24 +84,91 @@ pub fn on_drives(cluster: ClusterId, drives: &[PathBuf]) -> Option<SavedState> {
     })
 }
 
-/// A partition of which a drive has saved more than the restore has loaded. Blocks.
-pub(crate) fn ahead(
-    drive: &Path,
-    loading: &Loading,
-    loaded: &LoadedEntries,
-) -> Option<PartitionId> {
-    let mut chains = Chain::find(&drive.join(BACKUPS), 0);
-    chains.retain(|one| one.incarnation == loading.incarnation && one.group != PartitionId::ROOT);
-    let is_ahead = |chain: &&Chain| {
-        let last = chain.last_point(loading.revision);
-        last.map(|point| point.place.index) > loaded.get(&chain.group).copied()
-    };
-    chains.iter().find(is_ahead).map(|chain| chain.group)
+/// What a restore of the latest changes has loaded.
+pub(crate) struct Loaded {
+    pub(crate) plan: Loading,
+    pub(crate) entries: LoadedEntries,
+    /// The time of the restored state, in milliseconds of Unix time.
+    pub(crate) saved_ms: u64,
+    /// The time of the newest root state that this process can restore.
+    pub(crate) own_root_ms: u64,
+}
+
+impl Loaded {
+    /// A group of which a drive has saved more. Blocks.
+    pub(crate) fn ahead(&self, drive: &Path) -> Option<PartitionId> {
+        let mut chains = Chain::find(&drive.join(BACKUPS), 0);
+        chains.retain(|chain| chain.incarnation == self.plan.incarnation);
+        let ahead = chains.iter().find(|chain| self.lacks(chain));
+        ahead.map(|chain| chain.group)
+    }
+
+    fn lacks(&self, chain: &Chain) -> bool {
+        let Some(last) = chain.last_point(u64::MAX) else {
+            return false;
+        };
+        // The last round before a crash may name a revision that the root group has not saved.
+        let is_later = last.revision > self.plan.revision;
+        let admitted = match is_later {
+            _ if chain.group == PartitionId::ROOT => {
+                return is_later && last.saved_ms > self.own_root_ms;
+            }
+            true if last.saved_ms > self.saved_ms + CHANGES_LEAD_MS => return true,
+            true => chain.last_point(self.plan.revision),
+            false => Some(last),
+        };
+        admitted.map(|point| point.place.index) > self.entries.get(&chain.group).copied()
+    }
 }
 
 #[cfg(test)]
 mod tests {
+    use enfilade_core::backup::changes::{Frame, Kind, Point};
+    use enfilade_core::backup::file::Writer;
+
     use super::*;
+
+    #[test]
+    fn a_drive_is_ahead_with_any_later_point_but_those_of_the_last_round() {
+        let loaded = Loaded {
+            plan: Loading {
+                folder: None,
+                incarnation: Incarnation::new(1),
+                revision: 5,
+                until_ms: u64::MAX,
+                awaited: [].into(),
+            },
+            entries: [(PartitionId::new(1), 10)].into(),
+            saved_ms: 100_000,
+            own_root_ms: 102_000,
+        };
+        // Points are (index, revision, second).
+        for (group, points, is_ahead) in [
+            (1, &[(10, 5, 130)][..], false),
+            (1, &[(11, 5, 101)], true),
+            (1, &[(10, 5, 100), (12, 6, 105)], false),
+            (1, &[(11, 5, 101), (12, 6, 105)], true),
+            (1, &[(10, 5, 100), (12, 6, 170)], true),
+            (2, &[(1, 5, 101)], true),
+            (0, &[(7, 5, 130)], false),
+            (0, &[(7, 6, 102)], false),
+            (0, &[(8, 6, 107)], true),
+        ] {
+            let (drive, group) = (tempfile::tempdir().unwrap(), PartitionId::new(group));
+            let chain = Chain::within(&drive.path().join(BACKUPS), Incarnation::new(1), group);
+            std::fs::create_dir_all(&chain.folder).unwrap();
+            let mut writer = Writer::create(&chain.path((0, Kind::Start))).unwrap();
+            for &(index, revision, second) in points {
+                let mut point = Point::default();
+                (point.place.index, point.revision) = (index, revision);
+                point.saved_ms = second * 1000;
+                writer.add(&Frame::Point(point)).unwrap();
+            }
+            writer.finish().unwrap();
+            let ahead = loaded.ahead(drive.path());
+            assert_eq!(ahead, is_ahead.then_some(group), "{points:?}");
+        }
+    }
 
     #[test]
     fn saved_changes_compare_by_revision_and_all_else_by_time() {

@@ -14,7 +14,8 @@ use enfilade_placement::{ClusterId, Epoch, Incarnation, PartitionId};
 use serde::{Deserialize, Serialize};
 
 use super::BackupError;
-use super::file::Reader;
+use super::file::{Reader, salvage};
+use crate::api::encoding::encode;
 use crate::api::key::RowPrefix;
 use crate::partition::read::PartitionInfo;
 use crate::rows::Row;
@@ -197,16 +198,20 @@ impl Chain {
         }
     }
 
-    /// The last readable point that was saved under at most this revision, even if damage to
-    /// earlier files keeps it from being restored.
+    /// The last intact point on a drive that was saved under at most this revision, even if earlier
+    /// damage keeps it from being restored.
     pub fn last_point(&self, revision: u64) -> Option<Point> {
         let admitted = |frame| match frame {
             Frame::Point(point) if point.revision <= revision => Some(point),
             _ => None,
         };
         let logs = self.files().into_iter().filter(|file| file.1 != Kind::Base);
-        logs.rev()
-            .find_map(|file| frames(&self.path(file)).filter_map(admitted).last())
+        // The version of the encoding, and the variant.
+        let prefix = &encode(&Frame::Point(Point::default()))[..2];
+        logs.rev().find_map(|file| match fs::read(self.path(file)) {
+            Ok(bytes) => salvage(&bytes, prefix).find_map(admitted),
+            Err(_) => frames(&self.path(file)).filter_map(admitted).last(),
+        })
     }
 
     /// Cuts a log off after its last point, so that it can be continued. Returns the number and the
@@ -292,4 +297,44 @@ impl Change {
 fn frames(path: &Path) -> impl Iterator<Item = Frame> + use<> {
     let mut reader = Reader::open(path).ok();
     std::iter::from_fn(move || reader.as_mut()?.next().ok()?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::backup::file::Writer;
+
+    #[test]
+    fn the_last_intact_point_is_found_after_any_damage_and_before_a_torn_end() {
+        let folder = tempfile::tempdir().unwrap();
+        let chain = Chain::within(folder.path(), Incarnation::new(1), PartitionId::new(1));
+        fs::create_dir_all(&chain.folder).unwrap();
+        let path = chain.path((0, Kind::Start));
+        let (mut writer, mut last) = (Writer::create(&path).unwrap(), 0);
+        for revision in 1..=4 {
+            let commands = Frame::Commands(vec![(vec![0; 8], vec![1; 9])]);
+            writer.add(&commands).unwrap();
+            last = usize::try_from(writer.bytes()).unwrap();
+            let point = Point {
+                revision,
+                ..Point::default()
+            };
+            writer.add(&Frame::Point(point)).unwrap();
+        }
+        writer.finish().unwrap();
+        let whole = fs::read(&path).unwrap();
+        let found = |bytes: &[u8], revision| {
+            fs::write(&path, bytes).unwrap();
+            chain.last_point(revision).map(|point| point.revision)
+        };
+        assert_eq!((found(&whole, 2), found(&whole, 0)), (Some(2), None));
+        for at in 0..whole.len() {
+            let (mut flipped, mut zeroed) = (whole.clone(), whole.clone());
+            flipped[at] ^= 0xff;
+            zeroed[..at.min(last)].fill(0);
+            assert_eq!(found(&flipped, 9), Some(if at < last { 4 } else { 3 }));
+            assert_eq!(found(&zeroed, 9), Some(4));
+            assert_eq!(found(&whole[..at.max(last)], 9), Some(3));
+        }
+    }
 }

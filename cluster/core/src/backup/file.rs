@@ -124,6 +124,20 @@ impl Writer {
     }
 }
 
+/// The intact frames of a file whose bodies start with `prefix`, last first, whatever damage lies
+/// between them.
+pub(super) fn salvage<T: DeserializeOwned>(file: &[u8], prefix: &[u8]) -> impl Iterator<Item = T> {
+    (0..file.len()).rev().filter_map(move |at| {
+        let (len, rest) = file[at..].split_first_chunk()?;
+        let (sum, rest) = rest.split_first_chunk()?;
+        let body = rest.get(..u32::from_be_bytes(*len) as usize)?;
+        let value = decode(Some(body).filter(|body| body.starts_with(prefix))?).ok()?;
+        // Its number is unknown, but each earlier frame has a header of eight bytes.
+        let matches = |number| checksum(number, body).to_be_bytes() == *sum;
+        (0..=at as u64 / 8).any(matches).then_some(value)
+    })
+}
+
 /// A file, or a folder that holds it in pieces which are named `0`, `1` and so on.
 struct Pieces {
     piece: File,

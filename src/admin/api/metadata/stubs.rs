@@ -16,12 +16,13 @@ use enfilade_placement::{
 };
 use futures::future::{join_all, try_join_all};
 use serde::{Deserialize, Serialize};
+use tokio::task::JoinError;
 use tokio::time::Instant;
 
 use crate::api::error::AdminError;
 use crate::api::extract::{Cluster, Json};
 use crate::api::routes::Starting;
-use crate::backups::newest::{self, Recency, SavedState};
+use crate::backups::newest::{self, Loaded, Recency, SavedState};
 use crate::client::AdminClient;
 use crate::status::duration;
 
@@ -32,11 +33,16 @@ const READ_TIMEOUT: Duration = Duration::from_secs(60);
 const START_TIMEOUT: Duration = Duration::from_secs(20);
 const START_POLL: Duration = Duration::from_millis(200);
 
+/// The next step if a second restore is refused too.
+const IF_DAMAGED: &str = "If that is refused too, the changes are damaged: restore and finish the \
+    newest full backup in `enfilade meta list`, if it is later than this state, with \
+    --allow-lost-stubs";
+
 /// What the drives of a process hold.
 #[derive(Serialize, Deserialize)]
 struct Holdings {
     newest: Option<SavedState>,
-    /// A partition with changes that the restore has not loaded.
+    /// A group with changes that the restore has not loaded.
     ahead: Option<PartitionId>,
 }
 
@@ -59,21 +65,24 @@ async fn local(cluster: &Cluster) -> Result<Holdings, AdminError> {
         }
         tokio::time::sleep(START_POLL).await;
     }
-    let (id, drives) = (
-        cluster.view().await?.cluster,
-        cluster.admin.local.folders().drives,
-    );
-    let mut scans = Vec::new();
-    if let Some(loading) = latest(cluster).await? {
-        let plan = Arc::new((loading, cluster.metadata.loaded_entries().await?));
-        scans.extend(drives.iter().cloned().map(|drive| {
-            let plan = Arc::clone(&plan);
-            env::spawn_blocking(move || newest::ahead(&drive, &plan.0, &plan.1))
+    let (view, drives) = (cluster.view().await?, cluster.admin.local.folders().drives);
+    let failed = |error: JoinError| AdminError::unavailable(error.to_string());
+    let (id, all) = (view.cluster, drives.clone());
+    let newest = env::spawn_blocking(move || newest::on_drives(id, &all));
+    let (newest, mut scans) = (newest.await.map_err(failed)?, Vec::new());
+    if let Some((plan, recovery)) = latest(cluster).await?.zip(view.recovery) {
+        let loaded = Arc::new(Loaded {
+            plan,
+            entries: cluster.metadata.loaded_entries().await?,
+            saved_ms: recovery.backup_ms,
+            own_root_ms: newest.as_ref().map_or(0, |one| one.recency.saved_ms),
+        });
+        scans.extend(drives.into_iter().map(|drive| {
+            let loaded = Arc::clone(&loaded);
+            env::spawn_blocking(move || loaded.ahead(&drive))
         }));
     }
-    let newest = env::spawn_blocking(move || newest::on_drives(id, &drives));
-    let found = tokio::try_join!(newest, try_join_all(scans));
-    let (newest, ahead) = found.map_err(|error| AdminError::unavailable(error.to_string()))?;
+    let ahead = try_join_all(scans).await.map_err(failed)?;
     let ahead = ahead.into_iter().flatten().min();
     Ok(Holdings { newest, ahead })
 }
@@ -143,7 +152,7 @@ pub(super) async fn check(
     refusal.map_or(Ok(()), |text| Err(AdminError::conflict(text)))
 }
 
-/// `ahead` is an enclosure that has saved more of a partition than was loaded.
+/// `ahead` is an enclosure that has saved more of a group than was loaded.
 fn refusal(
     cluster: ClusterId,
     restored: Recency,
@@ -164,17 +173,17 @@ fn refusal(
              --replace {cluster}",
             newest.arguments
         )
-    } else if let Some((id, partition)) = ahead {
+    } else if let Some((id, group)) = ahead {
         format!(
-            "enclosure {id} holds later changes of partition {partition}, which were absent or \
+            "enclosure {id} holds later changes of group {group}, which were absent or \
              damaged when it was loaded. Stop the cluster and restore again with all drives \
-             present and --latest --replace {cluster}"
+             present and --latest --replace {cluster}. {IF_DAMAGED}"
         )
     } else if last_ms > restored.reach_ms() {
         format!(
             "part of it ends {} before the last save, because saved changes were damaged, stale or \
              absent. Restore again on a node where `enfilade meta list` shows the newest, with all \
-             enclosures present or from a later full backup",
+             enclosures present. {IF_DAMAGED}",
             duration((last_ms - restored.saved_ms) / 1000)
         )
     } else {
@@ -183,7 +192,7 @@ fn refusal(
     (!newest.nas_buckets.is_empty()).then(|| {
         format!(
             "cannot finish the restore: it may lack the only copy of files on the NAS volumes of \
-             {}, and {cause}, or pass --allow-lost-stubs to finish all the same",
+             {}, and {cause}. To keep this state all the same, pass --allow-lost-stubs",
             newest.nas_buckets.join(", ")
         )
     })
