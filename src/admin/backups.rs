@@ -19,6 +19,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use utoipa::ToSchema;
 
+use crate::api::routes::Admin;
 use crate::client::AdminClient;
 use crate::status::duration;
 
@@ -132,15 +133,19 @@ pub(crate) fn request_locally(request: Request) -> Option<u64> {
 
 /// Passes a request to the enclosures that take backups. Returns the age of the state that both
 /// the newest backup and the saved changes have, as far as the cluster relies on them.
-pub(crate) async fn request(view: &RootView, transport: &Transport, ask: Request) -> Option<u64> {
+pub(crate) async fn request(view: &RootView, admin: &Admin, ask: Request) -> Option<u64> {
+    let transport = &admin.transport;
     let reports = reports(view, transport, takers(view)).await;
     let any = |is: fn(&Report) -> bool| reports.iter().flatten().any(is);
     let is_off = any(|one| one.interval_seconds.is_none());
     let are_saved = changes::can_be_saved(view) && !is_off;
     let changes_ms = match are_saved {
-        true => changes::of_cluster(view, transport)
-            .await
-            .and_then(|one| one.age_ms),
+        true => {
+            let asked = admin.clock.now();
+            let found = changes::of_cluster(view, transport).await;
+            let mut restorable = admin.restorable.lock();
+            found.and_then(|new| restorable.age_ms(new, asked, admin.clock.now()))
+        }
         false => Some(0),
     };
     if are_saved && any(|one| one.rolls_forward) {

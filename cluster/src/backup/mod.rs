@@ -20,6 +20,6 @@ use enfilade_core::backup::{MANIFEST, file, path_of, read};
 #[doc(hidden)]
 pub use load::{SavedRoot, load};
 #[doc(hidden)]
-pub use record::{BasePolicy, ChainDrive, Recorder};
+pub use record::{BasePolicy, ChainDrive, Recorder, Revisions};
 pub use restore::{RestoreSummary, Restored, Target, restore};
 pub use write::{Source, write};

@@ -12,6 +12,7 @@ use std::time::Duration;
 use enfilade_core::backup::changes::{Chain, Change, Frame, Kind, Place, Point};
 use enfilade_placement::{DriveId, EnclosureId, PartitionId};
 use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
 
 use super::BackupError;
 use super::file::Writer;
@@ -75,6 +76,15 @@ impl Tail {
     }
 }
 
+/// The revisions of the root state in a round of saving.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Revisions {
+    /// A restore uses the points of the round only with a root state that has reached this one.
+    pub needed: u64,
+    /// The root state that the round has saved has at least this one; 0 without a replica of it.
+    pub saved: u64,
+}
+
 /// Keeps a chain for each group of a process. One thread may save changes while another saves
 /// bases.
 pub struct Recorder {
@@ -87,6 +97,7 @@ pub struct Recorder {
     verified: Mutex<BTreeMap<PartitionId, (u64, Duration)>>,
     /// The drive of each damaged chain, and the index after which its log must start again.
     damaged: Mutex<BTreeMap<PartitionId, (DriveId, u64)>>,
+    revisions: Mutex<Revisions>,
     /// Since when each chain that is not continued has been known.
     unused: Mutex<BTreeMap<PathBuf, Duration>>,
 }
@@ -101,6 +112,7 @@ impl Recorder {
             bases: Mutex::default(),
             verified: Mutex::default(),
             damaged: Mutex::default(),
+            revisions: Mutex::default(),
             unused: Mutex::default(),
         }
     }
@@ -163,6 +175,7 @@ impl Recorder {
     /// # Errors
     /// When the root group does not respond, or a chain cannot be written. The others are saved.
     pub fn save_changes(&self, drives: &[ChainDrive]) -> Result<bool, BackupError> {
+        let own = self.service.local_view().map_or(0, |view| view.revision);
         let groups = self.service.groups().all();
         let is_held = |id: &PartitionId| self.service.groups().get(*id).is_some();
         let is_served = |tail: &Tail| drives.iter().any(|drive| drive.id == tail.drive);
@@ -183,6 +196,10 @@ impl Recorder {
         let changed = Vec::from_iter(groups.iter().filter_map(changed));
         // Read after the places, so that it knows all that they name.
         let revision = env::block_on(self.revision()).map_err(BackupError::Service)?;
+        *self.revisions.lock() = Revisions {
+            needed: revision,
+            saved: own,
+        };
         let (mut failure, mut saved) = (Ok(()), BTreeMap::new());
         for (group, place) in changed {
             let point = Point {
@@ -211,6 +228,11 @@ impl Recorder {
             })
         };
         failure.map(|()| groups.iter().all(is_whole))
+    }
+
+    /// Those of the last call of [`Self::save_changes`], if it has returned true.
+    pub fn revisions(&self) -> Revisions {
+        *self.revisions.lock()
     }
 
     /// The current revision of the root state. The wait ends when the service stops.

@@ -27,6 +27,7 @@ use prometheus::Registry;
 use super::error::AdminError;
 use super::table::ROUTES;
 use super::{auth, health};
+use crate::backups::changes::Restorable;
 use crate::console::proxy::Proxy;
 use crate::console::sessions::Sessions;
 use crate::directory::Directory;
@@ -99,8 +100,9 @@ pub struct Admin {
     pub(super) identities: Identities,
     pub(super) replays: ReplayGuard,
     pub(super) throttle: Throttle,
-    /// The clock of `throttle`.
-    pub(super) clock: Arc<dyn Clock>,
+    pub(crate) restorable: parking_lot::Mutex<Restorable>,
+    /// The clock of `throttle` and `restorable`.
+    pub(crate) clock: Arc<dyn Clock>,
     pub(super) sessions: Sessions,
     pub(super) s3_proxy: Proxy,
     /// Queues this process's edits of identities, which would otherwise only conflict and retry.
@@ -149,6 +151,7 @@ impl Admin {
             clock: Env::real().clock,
             sessions: Sessions::new(Env::real()),
             s3_proxy: Proxy::default(),
+            restorable: parking_lot::Mutex::default(),
             identity_edits: tokio::sync::Mutex::default(),
             search_gateway: tokio::sync::OnceCell::new(),
             documents: OnceLock::new(),

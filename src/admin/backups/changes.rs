@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use enfilade_cluster::backup::Revisions;
 use enfilade_core::api::level::Level;
 use enfilade_core::api::root::RootView;
 use enfilade_core::env::Env;
@@ -29,6 +30,8 @@ pub struct Progress {
     started_ms: u64,
     /// All its groups can be restored to this time.
     pub saved_ms: Option<u64>,
+    /// Those of the round at that time.
+    pub revisions: Revisions,
     /// The backup tier has its changes up to this time, or there is none.
     pub tier_ms: u64,
 }
@@ -38,6 +41,9 @@ pub struct Progress {
 pub struct Changes {
     /// The age of the state to which all its groups can be restored.
     pub age_ms: Option<u64>,
+    /// Those of the round that has saved that state.
+    #[serde(default)]
+    pub revisions: Revisions,
     /// Whether saving them keeps failing.
     pub overdue: bool,
     /// Whether the backup tier is far behind.
@@ -50,6 +56,7 @@ pub fn update(replica: EnclosureId, change: impl FnOnce(&mut Progress)) {
     let new = Progress {
         started_ms: now_ms,
         saved_ms: None,
+        revisions: Revisions::default(),
         tier_ms: now_ms,
     };
     change(PROGRESS.lock().entry(replica).or_insert(new));
@@ -64,6 +71,7 @@ pub(super) fn local(replica: EnclosureId) -> Option<Changes> {
     let age = |ms: u64| Duration::from_millis(now_ms.saturating_sub(ms));
     Some(Changes {
         age_ms: found.saved_ms.and_then(|ms| now_ms.checked_sub(ms)),
+        revisions: found.revisions,
         overdue: age(found.saved_ms.unwrap_or(found.started_ms)) > OVERDUE,
         tier_overdue: age(found.tier_ms) > TIER_OVERDUE,
     })
@@ -104,12 +112,17 @@ pub(super) async fn of_cluster(view: &RootView, transport: &Transport) -> Option
     };
     let hosts = BTreeSet::from_iter(groups(view).flatten().copied());
     let answers = futures::future::join_all(hosts.into_iter().map(&ask)).await;
-    combine(groups(view), &answers.into_iter().flatten().collect())
+    combine(
+        groups(view),
+        &view.replicas.root,
+        &answers.into_iter().flatten().collect(),
+    )
 }
 
 /// Every majority of a group's replicas includes one that has each acknowledged change.
 fn combine<'a>(
     groups: impl Iterator<Item = &'a [EnclosureId]>,
+    root: &[EnclosureId],
     answers: &BTreeMap<EnclosureId, Changes>,
 ) -> Option<Changes> {
     let age = |hosts: &[EnclosureId]| {
@@ -118,16 +131,75 @@ fn combine<'a>(
         ages.get(hosts.len() / 2).copied()
     };
     let ages: Option<Vec<u64>> = groups.map(age).collect();
-    (!answers.is_empty()).then(|| Changes {
+    let of_root = root.iter().filter_map(|id| answers.get(id));
+    let mut saved = Vec::from_iter(of_root.map(|one| one.revisions.saved));
+    saved.sort_unstable();
+    let revisions = Revisions {
+        needed: answers.values().map(|one| one.revisions.needed).max()?,
+        saved: saved.into_iter().nth_back(root.len() / 2).unwrap_or(0),
+    };
+    Some(Changes {
         age_ms: ages.and_then(|ages| ages.into_iter().max()),
+        revisions,
         overdue: answers.values().any(|one| one.overdue),
         tier_overdue: answers.values().any(|one| one.tier_overdue),
     })
 }
 
+/// The newest saved state that a restore would use: the root group has saved its revision too.
+#[derive(Default)]
+pub(crate) struct Restorable {
+    /// The progress that waits for the root group, and when it was requested.
+    waiting: Option<(Changes, Duration)>,
+    confirmed: Option<(Changes, Duration)>,
+}
+
+impl Restorable {
+    /// Its age, given the progress that was requested at `asked` and has arrived by `now`.
+    pub(super) fn age_ms(&mut self, new: Changes, asked: Duration, now: Duration) -> Option<u64> {
+        let (age_ms, Revisions { needed, saved }) = (new.age_ms?, new.revisions);
+        if needed <= saved {
+            (self.waiting, self.confirmed) = (None, Some((new, asked)));
+            return Some(age_ms);
+        }
+        let reached = self.waiting.take_if(|old| old.0.revisions.needed <= saved);
+        self.confirmed = reached.or(self.confirmed);
+        // An older revision stays, or a root state that keeps changing would confirm nothing.
+        self.waiting.take_if(|old| old.0.revisions.needed >= needed);
+        self.waiting.get_or_insert((new, asked));
+        let (old, since) = self.confirmed?;
+        let passed_ms = u64::try_from(now.saturating_sub(since).as_millis()).ok()?;
+        old.age_ms?.checked_add(passed_ms + 1)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn changes_count_once_a_majority_of_root_has_saved_their_revision() {
+        let (root, mut restorable) = ([1, 2, 3].map(EnclosureId::new), Restorable::default());
+        for (second, needed, saved, expected) in [
+            (0, 5, [5, 4, 4], None),
+            (1, 6, [6, 4, 4], None),
+            (2, 7, [6, 5, 4], Some(2101)),
+            (3, 8, [8, 6, 6], Some(3101)),
+            (4, 9, [8, 6, 7], Some(2101)),
+            (5, 9, [9, 6, 9], Some(100)),
+        ] {
+            let answers = saved.map(|saved| Changes {
+                age_ms: Some(100),
+                revisions: Revisions { needed, saved },
+                overdue: false,
+                tier_overdue: false,
+            });
+            let answers = root.into_iter().zip(answers).collect();
+            let all = combine([&root[..]].into_iter(), &root, &answers).unwrap();
+            let now = Duration::from_secs(second);
+            assert_eq!(restorable.age_ms(all, now, now), expected, "{second}");
+        }
+    }
 
     #[test]
     fn the_age_is_that_of_the_oldest_majority() {
@@ -136,13 +208,14 @@ mod tests {
             let answer = |&(id, age_ms): &(u32, u64)| {
                 let changes = Changes {
                     age_ms: Some(age_ms),
+                    revisions: Revisions::default(),
                     overdue: false,
                     tier_overdue: false,
                 };
                 (EnclosureId::new(id), changes)
             };
             let answers = ages.iter().map(answer).collect();
-            combine(groups.iter().map(|hosts| &hosts[..]), &answers)?.age_ms
+            combine(groups.iter().map(|hosts| &hosts[..]), &groups[0], &answers)?.age_ms
         };
         assert_eq!(age(&[(1, 1), (2, 900), (3, 3), (4, 5)]), Some(5));
         assert_eq!(age(&[(1, 1), (2, 900), (4, 5), (5, 2)]), Some(900));

@@ -136,16 +136,18 @@ impl Workers {
         let (replica, mut has_failed, mut pause) = (self.service.replica(), false, Duration::ZERO);
         while let Ok(view) = self.next_round(std::mem::replace(&mut pause, PERIOD)).await {
             let Some(view) = view else { continue };
-            let (began_ms, recorder) = (self.env.clock.wall_ms(), Arc::clone(&recorder));
+            let (began_ms, its) = (self.env.clock.wall_ms(), Arc::clone(&recorder));
             progress::update(replica, |_| ());
-            let saved = self.on_drives(&view, move |drives| match recorder.save_changes(drives) {
+            let saved = self.on_drives(&view, move |drives| match its.save_changes(drives) {
                 // `status` reports a root group without a leader.
                 Err(backup::BackupError::Service(_)) => Ok(false),
                 saved => saved,
             });
             let saved = saved.await;
             if matches!(saved, Ok(true)) {
-                progress::update(replica, |one| one.saved_ms = Some(began_ms));
+                progress::update(replica, |one| {
+                    (one.saved_ms, one.revisions) = (Some(began_ms), recorder.revisions());
+                });
             }
             self.note("save metadata changes", saved.map(drop), &mut has_failed);
         }

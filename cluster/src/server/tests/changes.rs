@@ -176,6 +176,20 @@ async fn every_saved_write_is_restored_also_in_the_children_of_splits_without_a_
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_round_reports_the_revision_that_a_restore_of_its_root_state_has() {
+    let (cluster, _) = start(1).await;
+    let drives = Drives::of(&cluster);
+    let before = view(&cluster.client()).await.revision;
+    assert!(drives.save(&cluster, true).await);
+    let root = drives.newest(&cluster, u64::MAX);
+    let (restored, _) = root.revision_and_nas_buckets().unwrap();
+    let round = drives.recorders[0].1.revisions();
+    assert!([before, round.saved, restored, round.needed].is_sorted());
+    drop(drives);
+    cluster.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_restore_stops_at_the_given_time_and_at_a_torn_end() {
     for tears in [false, true] {
         let (mut cluster, bucket) = start(1).await;

@@ -254,7 +254,7 @@ async fn backup(
     let view = cluster.view().await?;
     let max_age_ms = request.max_age_ms.filter(|_| volume.attached);
     let ask = backups::Request { max_age_ms };
-    let age_ms = backups::request(&view, &cluster.admin.transport, ask).await;
+    let age_ms = backups::request(&view, &cluster.admin, ask).await;
     let age_ms = age_ms.filter(|_| !view.is_recovering());
     Ok(Json(NasBackup { age_ms }))
 }
