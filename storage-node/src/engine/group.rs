@@ -12,6 +12,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use enfilade_core::env::Env;
+use enfilade_placement::BlobId;
 use tokio::sync::oneshot;
 
 use self::ahead::WrittenLog;
@@ -92,14 +93,18 @@ impl Group {
 
     /// Writes a batch of requests, with one write per log. No-ops and rejected requests are
     /// answered immediately. Returns the small requests that shared a log with appends that ran out
-    /// of space; the caller retries them without the appends (PROTOCOLS 15).
+    /// of space; the caller retries them without the appends (PROTOCOLS 15). Corruption reports are
+    /// returned too, because they depend on which of the batch's appends were written.
     pub(super) fn write(
         &mut self,
-        orders: Vec<CommitRequest>,
+        mut orders: Vec<CommitRequest>,
         ahead: &mut PreviousGroup,
         queue: &mut WriteQueue,
     ) -> Vec<CommitRequest> {
         let first = self.written.len();
+        let appends = (orders.iter()).any(|one| matches!(one.work, Work::Append { .. }));
+        let waits = |one: &mut CommitRequest| appends && matches!(one.work, Work::Bad { .. });
+        let mut again = Vec::from_iter(orders.extract_if(.., waits));
         self.orders += orders.len();
         for order in orders {
             self.bytes += order.bytes();
@@ -118,10 +123,9 @@ impl Group {
                 full.push(at);
             }
         }
-        let again = match full.is_empty() {
-            true => Vec::new(),
-            false => self.take_back(first, &full),
-        };
+        if !full.is_empty() {
+            again.extend(self.take_back(first, &full));
+        }
         self.logs.iter_mut().for_each(OpenLog::end_part);
         again
     }
@@ -198,6 +202,9 @@ impl Group {
             Ok(None) => return order.answer(Ok(CommitAck::default())),
             Err(error) => return order.answer(Err(error)),
         };
+        if let Work::Bad { blob, found, .. } = &mut order.work {
+            found.retain(|(stripe, _)| !self.replaces(open, *blob, *stripe));
+        }
         let log = &mut self.logs[open];
         match log.need(order.shard, &mut order.work) {
             Err(error) => order.answer(Err(error)),
@@ -211,6 +218,23 @@ impl Group {
                 });
             }
         }
+    }
+
+    /// Whether the group has appended a fragment to a log, which the index does not show yet.
+    fn replaces(&self, log: usize, of: BlobId, stripe: u32) -> bool {
+        let mut written = self.written.iter().filter(|one| one.log == log);
+        written.any(|one| match &one.staged.record.body {
+            Body::Append {
+                blob,
+                first_stripe,
+                fragments,
+                ..
+            } if *blob == of => {
+                let index = stripe.checked_sub(*first_stripe);
+                index.is_some_and(|index| (index as usize) < fragments.len())
+            }
+            _ => false,
+        })
     }
 
     /// Returns the index in `logs` of a request's log, opening it if necessary. `None` if the shard

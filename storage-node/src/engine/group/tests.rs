@@ -10,7 +10,6 @@ use crate::drive::memory::Action;
 use crate::engine::log::read_record;
 use crate::engine::record::BLOCK;
 use crate::engine::tests::{Rig, append_of, fragment, key};
-use enfilade_placement::BlobId;
 
 type Answer = oneshot::Receiver<Result<CommitAck, EngineError>>;
 
@@ -82,6 +81,34 @@ fn commit(
     let (answers, again) = write(&mut group, orders, &mut PreviousGroup::default());
     settle(rig, group);
     (answered(answers), again)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_corruption_report_spares_the_fragments_that_its_group_has_replaced() {
+    for (has_space, is_first) in [(true, false), (true, true), (false, false), (false, true)] {
+        let (rig, shard, blob) = (Rig::new(), key(1, 0), BlobId::new(1));
+        commit(&rig, vec![append(&rig, shard, 1, 0..2)]);
+        let place = |stripe| (stripe, rig.engine.locate(shard, blob, stripe).unwrap().1);
+        let report = Work::Bad {
+            incarnation: rig.engine.log_id(shard).unwrap().incarnation,
+            blob,
+            found: vec![place(0), place(1)],
+        };
+        if !has_space {
+            let space = rig.drive.space().unwrap();
+            (rig.drive).set_capacity(space.total - space.available + 2 * BLOCK);
+        }
+        let mut orders = vec![append(&rig, shard, 1, 1..9), order(&rig, shard, report)];
+        orders.rotate_left(is_first.into());
+        let (mut group, mut ahead) = (Group::default(), PreviousGroup::default());
+        let (_answers, again) = write(&mut group, orders, &mut ahead);
+        group.write(again, &mut ahead, &mut WriteQueue::default());
+        settle(&rig, group);
+        let replaced = has_space.then(|| fragment(1, 1));
+        let expected = replaced.ok_or(FragmentFault::Corrupt);
+        assert_eq!(rig.read(shard, 1, 0).await, Err(FragmentFault::Corrupt));
+        assert_eq!(rig.read(shard, 1, 1).await, expected);
+    }
 }
 
 #[tokio::test(start_paused = true)]
