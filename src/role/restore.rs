@@ -310,7 +310,7 @@ pub(crate) fn make(
     );
     if matches!(from, Saved::Changes(_, u64::MAX)) && saved < known {
         eprintln!(
-            "warning: incarnation {known} has saved no changes here, so those of incarnation \
+            "warning: incarnation {known} has no intact changes here, so those of incarnation \
              {saved} are restored; if the last restore was finished, any write since is lost, \
              unless another node or the backup tier has newer changes"
         );

@@ -87,7 +87,7 @@ async fn a_cluster_that_loses_all_replicas_under_load_is_restored_with_its_saved
     until_saved(&cluster).await;
     cluster.kill_all().await;
     load.abort();
-    let fallback = "has saved no changes";
+    let fallback = "has no intact changes";
     assert!(
         !begin_restore(&cluster, &["--latest"])
             .await

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use enfilade_cluster::backup::{self, SavedRoot};
 use enfilade_core::api::loading::{LoadedEntries, Loading};
-use enfilade_core::backup::changes::Chain;
+use enfilade_core::backup::changes::{Chain, Kind};
 use enfilade_host::shell;
 use enfilade_placement::{ClusterId, Incarnation, PartitionId};
 use enfilade_storage_node::drive::file::{BACKUPS, FileDrive};
@@ -98,12 +98,16 @@ impl Loaded {
     /// A group of which a drive has saved more. Blocks.
     pub(crate) fn ahead(&self, drive: &Path) -> Option<PartitionId> {
         let mut chains = Chain::find(&drive.join(BACKUPS), 0);
-        chains.retain(|chain| chain.incarnation == self.plan.incarnation);
+        chains.retain(|chain| chain.incarnation >= self.plan.incarnation);
         let ahead = chains.iter().find(|chain| self.lacks(chain));
         ahead.map(|chain| chain.group)
     }
 
     fn lacks(&self, chain: &Chain) -> bool {
+        // Only a finished restore saves changes, and they cover nothing without a base.
+        if chain.incarnation > self.plan.incarnation {
+            return chain.files().iter().any(|(_, kind)| *kind == Kind::Base);
+        }
         let Some(last) = chain.last_point(u64::MAX) else {
             return false;
         };
@@ -123,7 +127,7 @@ impl Loaded {
 
 #[cfg(test)]
 mod tests {
-    use enfilade_core::backup::changes::{Frame, Kind, Point};
+    use enfilade_core::backup::changes::{Frame, Point};
     use enfilade_core::backup::file::Writer;
 
     use super::*;
@@ -167,6 +171,18 @@ mod tests {
             writer.finish().unwrap();
             let ahead = loaded.ahead(drive.path());
             assert_eq!(ahead, is_ahead.then_some(group), "{points:?}");
+        }
+        for (incarnation, kind, is_ahead) in [
+            (0, Kind::Base, false),
+            (2, Kind::Start, false),
+            (2, Kind::Base, true),
+        ] {
+            let (drive, incarnation) =
+                (tempfile::tempdir().unwrap(), Incarnation::new(incarnation));
+            let chain = Chain::within(&drive.path().join(BACKUPS), incarnation, PartitionId::ROOT);
+            std::fs::create_dir_all(&chain.folder).unwrap();
+            std::fs::write(chain.path((1, kind)), "damaged").unwrap();
+            assert_eq!(loaded.ahead(drive.path()).is_some(), is_ahead);
         }
     }
 
