@@ -19,6 +19,8 @@ pub(super) struct FileState {
     holes: BTreeSet<u64>,
     /// Blocks that cannot be read, by number.
     spoilt: BTreeSet<u64>,
+    /// Those of the durable bytes.
+    durably_spoilt: BTreeSet<u64>,
 }
 
 #[derive(Debug, Clone)]
@@ -56,6 +58,19 @@ impl Change {
                 }
             }
         }
+    }
+
+    /// Removes the blocks that it replaces or frees from a set of unreadable ones.
+    fn heal(&self, spoilt: &mut BTreeSet<u64>) {
+        let (first, end) = match self {
+            Self::Punch(offset, len) => (offset / BLOCK, (offset + len) / BLOCK),
+            Self::Write(offset, bytes) => {
+                let end = (offset + bytes.len() as u64).div_ceil(BLOCK);
+                (offset / BLOCK, end)
+            }
+            Self::SetLen(len) => (len.div_ceil(BLOCK), u64::MAX),
+        };
+        spoilt.retain(|block| !(first..end).contains(block));
     }
 
     /// In the pieces that a device writes as a whole.
@@ -96,15 +111,7 @@ impl FileState {
     }
 
     pub(super) fn change(&mut self, change: Change) {
-        let (first, end) = match &change {
-            Change::Punch(offset, len) => (offset / BLOCK, (offset + len) / BLOCK),
-            Change::Write(offset, bytes) => {
-                let end = (offset + bytes.len() as u64).div_ceil(BLOCK);
-                (offset / BLOCK, end)
-            }
-            Change::SetLen(len) => (len.div_ceil(BLOCK), u64::MAX),
-        };
-        self.spoilt.retain(|block| !(first..end).contains(block));
+        change.heal(&mut self.spoilt);
         match &change {
             Change::Punch(offset, len) => {
                 self.holes.extend(offset / BLOCK..(offset + len) / BLOCK);
@@ -134,6 +141,7 @@ impl FileState {
         let there = size(offset) < self.now.len();
         if there {
             self.spoilt.insert(offset / BLOCK);
+            self.durably_spoilt.insert(offset / BLOCK);
         }
         there
     }
@@ -152,6 +160,7 @@ impl FileState {
     pub(super) fn sync(&mut self, mut made: impl FnMut(&Change)) {
         for change in std::mem::take(&mut self.pending) {
             change.apply(&mut self.durable);
+            change.heal(&mut self.durably_spoilt);
             made(&change);
         }
     }
@@ -167,6 +176,7 @@ impl FileState {
         let mut written = BTreeSet::new();
         let mut make = |change: &Change, durable: &mut Vec<u8>| {
             change.apply(durable);
+            change.heal(&mut self.durably_spoilt);
             made(change);
         };
         for change in std::mem::take(&mut self.pending) {
@@ -211,6 +221,7 @@ impl FileState {
     ) {
         self.lose(random, former, made);
         self.now = self.durable.clone();
+        self.spoilt.clone_from(&self.durably_spoilt);
         // Holes stay free even if their bytes return, because other files may have the space now.
         let blocks = self.now.len() as u64 / BLOCK;
         self.holes.retain(|block| *block < blocks);

@@ -19,6 +19,9 @@ use proptest::test_runner::{Config, RngAlgorithm, TestError, TestRng, TestRunner
 use super::*;
 use crate::sync::schedule;
 
+/// A run goes on after a failure, so that one soak finds several faults.
+const FAILURES_MAX: usize = 16;
+
 /// Sequences of one run of the test.
 fn sequences() -> u64 {
     match std::env::var_os("ENFILADE_SOAK") {
@@ -72,15 +75,16 @@ fn the_engine_does_what_its_model_does() {
     }
     let threads = std::thread::available_parallelism().map_or(2, |n| n.get().min(8));
     let next = AtomicU64::new(0);
-    let failure = Mutex::new(None);
+    let failures = Mutex::new(Vec::new());
     let work = || {
-        while lock(&failure).is_none() {
+        while lock(&failures).len() < FAILURES_MAX {
             let seed = next.fetch_add(1, Ordering::Relaxed);
             if seed >= sequences() {
                 break;
             }
             if let Err(failed) = try_seed(seed) {
-                lock(&failure).get_or_insert(failed);
+                eprintln!("{failed}");
+                lock(&failures).push(seed);
             }
         }
     };
@@ -89,7 +93,6 @@ fn the_engine_does_what_its_model_does() {
             scope.spawn(work);
         }
     });
-    if let Some(failure) = lock(&failure).take() {
-        panic!("{failure}");
-    }
+    let failures = lock(&failures);
+    assert!(failures.is_empty(), "these seeds fail: {failures:?}");
 }

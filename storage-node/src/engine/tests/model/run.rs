@@ -165,11 +165,13 @@ impl World {
             }
         } else {
             let (offset, len) = run.fragment(stripe - first).unwrap();
-            assert!(
-                self.rig
-                    .drive
-                    .rot(&file, offset + u64::from(at) % u64::from(len))
-            );
+            let place = offset + u64::from(at) % u64::from(len);
+            // An unreadable block counts as zeros, which may be the right bytes.
+            let log = engine.log_file(engine.log_id(shard(s)).unwrap()).unwrap();
+            if self.spoilt > 0 && log.read_at(place, &mut [0]).is_err() {
+                return;
+            }
+            assert!(self.rig.drive.rot(&file, place));
             let is = reference.fragments.get_mut(&(blob, stripe)).unwrap();
             is.can = Can::CORRUPT;
             is.rotten = true;
