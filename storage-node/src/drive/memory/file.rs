@@ -61,7 +61,7 @@ impl Change {
     }
 
     /// Removes the blocks that it replaces or frees from a set of unreadable ones.
-    fn heal(&self, spoilt: &mut BTreeSet<u64>) {
+    fn clear_spoilt(&self, spoilt: &mut BTreeSet<u64>) {
         let (first, end) = match self {
             Self::Punch(offset, len) => (offset / BLOCK, (offset + len) / BLOCK),
             Self::Write(offset, bytes) => {
@@ -111,7 +111,7 @@ impl FileState {
     }
 
     pub(super) fn change(&mut self, change: Change) {
-        change.heal(&mut self.spoilt);
+        change.clear_spoilt(&mut self.spoilt);
         match &change {
             Change::Punch(offset, len) => {
                 self.holes.extend(offset / BLOCK..(offset + len) / BLOCK);
@@ -160,7 +160,7 @@ impl FileState {
     pub(super) fn sync(&mut self, mut made: impl FnMut(&Change)) {
         for change in std::mem::take(&mut self.pending) {
             change.apply(&mut self.durable);
-            change.heal(&mut self.durably_spoilt);
+            change.clear_spoilt(&mut self.durably_spoilt);
             made(&change);
         }
     }
@@ -176,7 +176,7 @@ impl FileState {
         let mut written = BTreeSet::new();
         let mut make = |change: &Change, durable: &mut Vec<u8>| {
             change.apply(durable);
-            change.heal(&mut self.durably_spoilt);
+            change.clear_spoilt(&mut self.durably_spoilt);
             made(change);
         };
         for change in std::mem::take(&mut self.pending) {

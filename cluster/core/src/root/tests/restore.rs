@@ -129,8 +129,8 @@ fn nothing_is_written_moved_or_dropped_until_the_recovery_is_ended() {
             Ok(RootReply::Attached(Generation::new(2)))
         );
         let refused = root.idle(end(&[12]));
-        let left = format!("{} drives", 12 - drive);
-        assert!(matches!(refused, Err(RootRefusal::Unfit(text)) if text.starts_with(&left)));
+        let left = format!("({} left,", 12 - drive);
+        assert!(matches!(refused, Err(RootRefusal::Unfit(text)) if text.contains(&left)));
         let outcome = root.command(told(drive, 2, &[]));
         assert_eq!(outcome, Ok(RootReply::Done));
         assert_eq!(root.idle(told(drive, 2, &[])), Ok(RootReply::Done));
