@@ -341,9 +341,11 @@ def test_the_saved_changes_cover_a_stub_as_soon_as_it_exists(disk, tmp_path):
             for name in ["first", "second"]:
                 (volume.path / name).write_bytes(BODY + name.encode())
                 volume.run("migrate")
-            # Keeps what a crash at this moment would leave.
+            # Keeps what a crash at this moment would leave. A copy is not atomic, so its points
+            # could be ahead of its logs.
+            points = shutil.ignore_patterns("point-*")
             for changes in tmp_path.glob("data/**/meta-backups/changes"):
-                shutil.copytree(changes, changes.with_name("at-the-crash"))
+                shutil.copytree(changes, changes.with_name("at-the-crash"), ignore=points)
     for kept in list(tmp_path.glob("data/**/meta-backups/at-the-crash")):
         shutil.rmtree(kept.with_name("changes"))
         kept.rename(kept.with_name("changes"))

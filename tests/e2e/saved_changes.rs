@@ -207,22 +207,34 @@ fn chain(data: &Path, enclosure: u32) -> PathBuf {
     ))
 }
 
-/// A stopped cluster with a NAS volume, whose last write only enclosure 3 has saved.
-async fn saved_by_one() -> Cluster {
+/// A stopped cluster with a NAS volume, whose last write has been saved.
+async fn saved_by_all() -> Cluster {
     let mut cluster = Cluster::start(&[&SMALL[..], &["--processes"]].concat()).await;
     attach_volume(&cluster).await;
-    let (client, data) = (cluster.client(), cluster.data());
+    let client = cluster.client();
     client.create_bucket().bucket("later").send().await.unwrap();
     until_saved(&cluster).await;
     put(&client, "later", "last-stub", &body(0)).await;
     until_saved(&cluster).await;
     cluster.kill_all().await;
+    cluster
+}
+
+/// Like [`saved_by_all`], but only enclosure 3 has saved the write.
+async fn saved_by_one() -> Cluster {
+    let cluster = saved_by_all().await;
+    let data = cluster.data();
     let chains = Vec::from_iter((1..=4).map(|id| chain(&data, id)));
     let whole = chains.iter().find(|one| holds(one, b"last-stub")).unwrap();
     let kept = data.with_file_name("kept");
     std::fs::rename(whole, &kept).unwrap();
     let _ = std::fs::remove_dir_all(chain(&data, 3));
     for folder in chains.into_iter().filter(|folder| folder.exists()) {
+        for file in std::fs::read_dir(&folder).unwrap().flatten() {
+            if file.file_name().to_str().unwrap().starts_with("point-") {
+                std::fs::remove_file(file.path()).unwrap();
+            }
+        }
         lose_from(folder, b"last-stub");
     }
     std::fs::create_dir_all(chain(&data, 3)).unwrap();
@@ -241,7 +253,7 @@ fn lose_from(folder: PathBuf, text: &[u8]) {
     }
 }
 
-/// Requires that `finish` is refused for the changes of enclosure 3, and stops the cluster.
+/// Requires that `finish` is refused for changes that were not loaded, and stops the cluster.
 async fn assert_refused(cluster: &mut Cluster) {
     let error = try_to_finish(cluster).await.unwrap_err();
     let cause = "holds later changes of group 1";
@@ -287,6 +299,17 @@ async fn a_restore_with_a_nas_volume_does_not_finish_without_late_or_damaged_cha
     assert_refused(&mut cluster).await;
     invert_bases();
     assert_restored(cluster).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restore_with_a_nas_volume_does_not_finish_if_every_log_has_lost_its_end() {
+    let mut cluster = saved_by_all().await;
+    let chains = (1..=4).map(|id| chain(&cluster.data(), id));
+    for folder in chains.filter(|folder| folder.exists()) {
+        lose_from(folder, b"last-stub");
+    }
+    begin_restore(&cluster, &["--latest"]).await;
+    assert_refused(&mut cluster).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

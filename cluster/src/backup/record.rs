@@ -432,6 +432,7 @@ fn append(
     if frames == 0 {
         sync(&chain.folder)?;
     }
+    chain.copy_point(point)?;
     tail.saved_ms = Some(point.saved_ms);
     (tail.last, tail.file) = (point.place.clone(), Some((file, total, bytes + added)));
     Ok(true)

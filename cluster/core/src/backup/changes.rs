@@ -6,6 +6,8 @@
 //!   [`Frame::End`].
 //! - `log-INDEX` has the commands after that entry. They count up to its last [`Frame::Point`].
 //! - `start-INDEX` is a log that continues no earlier one.
+//! - `point-SLOT` has a copy of a recent [`Frame::Point`], which tells a log that has lost its end
+//!   from that of an idle group.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -14,7 +16,7 @@ use enfilade_placement::{ClusterId, Epoch, Incarnation, PartitionId};
 use serde::{Deserialize, Serialize};
 
 use super::BackupError;
-use super::file::{Reader, salvage};
+use super::file::{Reader, Writer, salvage};
 use crate::api::encoding::encode;
 use crate::api::key::RowPrefix;
 use crate::partition::read::PartitionInfo;
@@ -22,6 +24,10 @@ use crate::rows::Row;
 
 /// The name of the folder that holds the chains.
 pub const FOLDER: &str = "changes";
+
+/// The copies of points cover a minute of rounds, because a restore may not admit the last ones.
+const COPY_SLOTS: u64 = 12;
+const COPY_SLOT_MS: u64 = 5000;
 
 /// The keys of a partition. The root group has the default.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -198,8 +204,26 @@ impl Chain {
         }
     }
 
-    /// The last intact point on a drive that was saved under at most this revision, even if earlier
-    /// damage keeps it from being restored.
+    fn copy_path(&self, slot: u64) -> PathBuf {
+        self.folder.join(format!("point-{slot}"))
+    }
+
+    /// Writes a durable copy of a point that the log has synced.
+    pub fn copy_point(&self, point: &Point) -> Result<(), BackupError> {
+        let path = self.copy_path(point.saved_ms / COPY_SLOT_MS % COPY_SLOTS);
+        let is_new = !path.exists();
+        let mut writer = Writer::create(&path)?;
+        writer.add(&Frame::Point(point.clone()))?;
+        writer.finish()?;
+        if is_new {
+            let synced = fs::File::open(&self.folder).and_then(|folder| folder.sync_all());
+            synced.map_err(BackupError::io(&self.folder))?;
+        }
+        Ok(())
+    }
+
+    /// The last point on a drive that was saved under at most this revision, even if damage keeps
+    /// it from being restored.
     pub fn last_point(&self, revision: u64) -> Option<Point> {
         let admitted = |frame| match frame {
             Frame::Point(point) if point.revision <= revision => Some(point),
@@ -208,10 +232,13 @@ impl Chain {
         let logs = self.files().into_iter().filter(|file| file.1 != Kind::Base);
         // The version of the encoding, and the variant.
         let prefix = &encode(&Frame::Point(Point::default()))[..2];
-        logs.rev().find_map(|file| match fs::read(self.path(file)) {
+        let logged = logs.rev().find_map(|file| match fs::read(self.path(file)) {
             Ok(bytes) => salvage(&bytes, prefix).find_map(admitted),
             Err(_) => frames(&self.path(file)).filter_map(admitted).last(),
-        })
+        });
+        let copies = (0..COPY_SLOTS).flat_map(|slot| frames(&self.copy_path(slot)));
+        let points = copies.filter_map(admitted).chain(logged);
+        points.max_by_key(|point| (point.place.index, point.revision, point.saved_ms))
     }
 
     /// Cuts a log off after its last point, so that it can be continued. Returns the number and the
@@ -302,7 +329,27 @@ fn frames(path: &Path) -> impl Iterator<Item = Frame> + use<> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::backup::file::Writer;
+
+    #[test]
+    fn the_points_of_the_last_minute_are_found_without_their_log() {
+        let folder = tempfile::tempdir().unwrap();
+        let chain = Chain::within(folder.path(), Incarnation::new(1), PartitionId::new(1));
+        fs::create_dir_all(&chain.folder).unwrap();
+        for revision in 1..=30 {
+            let point = Point {
+                revision,
+                saved_ms: revision * 5010,
+                ..Point::default()
+            };
+            chain.copy_point(&point).unwrap();
+        }
+        let found = |revision| chain.last_point(revision).map(|point| point.revision);
+        assert_eq!([99, 19, 18].map(found), [Some(30), Some(19), None]);
+        assert_eq!((entries(&chain.folder).len(), chain.files()), (12, vec![]));
+        // A crash tears only the copy that was being written.
+        fs::write(chain.copy_path(30 % COPY_SLOTS), "").unwrap();
+        assert_eq!(found(99), Some(29));
+    }
 
     #[test]
     fn the_last_intact_point_is_found_after_any_damage_and_before_a_torn_end() {
