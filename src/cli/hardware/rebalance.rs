@@ -183,7 +183,8 @@ fn bar(moves: &Moves, rate: u64) -> String {
         .unwrap_or(BAR as u128);
     let filled = usize::try_from(filled).unwrap_or(BAR).min(BAR);
     // The last plan is complete, but another one is needed.
-    let is_unplanned = moves.backlog_bytes == 0 && moves.missing_shards > 0;
+    let draining = moves.drains.iter().any(|drain| drain.shards > 0);
+    let is_unplanned = moves.backlog_bytes == 0 && (moves.missing_shards > 0 || draining);
     let filled = if is_unplanned { 0 } else { filled };
     let left = moves
         .backlog_bytes
@@ -262,6 +263,10 @@ mod tests {
         };
         assert_eq!(outcome(&moves), None);
         assert!(bar(&moves, 0).ends_with("waiting for the next plan"));
+        assert!(
+            bar(&moves, 0).starts_with("[."),
+            "the drain is not complete"
+        );
         moves.unplaced = 1;
         moves.unplaced_cause = Some("no space".to_owned());
         let undone = "1 shard has no target drive: no space".to_owned();

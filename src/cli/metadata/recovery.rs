@@ -87,11 +87,11 @@ fn text(recovery: &Recovery) -> String {
     let time = std::time::UNIX_EPOCH + std::time::Duration::from_secs(recovery.backup_time);
     let time = humantime::format_rfc3339_seconds(time);
     match recovery.kept_seconds {
-        Some(0) => "recovery is complete: the cluster accepts writes\n\
+        Some(0) => "recovery is complete: the cluster is no longer read-only\n\
                     unreferenced data is freed once every shard has been compared\n"
             .to_owned(),
         Some(seconds) => format!(
-            "recovery is complete: the cluster accepts writes\n\
+            "recovery is complete: the cluster is no longer read-only\n\
              unreferenced data stays on the drives for another {}\n",
             duration(seconds)
         ),

@@ -386,7 +386,7 @@ impl RemoteNode {
             tracing::warn!(
                 node = %self.address,
                 ranges = mismatched.len(),
-                "checksum mismatch after transfer; reading again"
+                "checksum mismatch from the drive or the network; reading again"
             );
             let ranges = mismatched.iter().map(|i| request.ranges[*i]).collect();
             let request = ReadRequest { ranges, ..request };

@@ -51,6 +51,16 @@ pub(super) fn removal_blockers(facts: &Facts, subject: Subject) -> Vec<String> {
         Subject::Drive(id) => id == drive,
         Subject::Enclosure(id) => topology.drives.get(&drive).map(|one| one.enclosure) == Some(id),
     };
+    let moves = &facts.view.moves;
+    let is_draining = match subject {
+        Subject::Drive(id) => moves.leaving(topology).contains(&id),
+        Subject::Enclosure(_) => moves.drains.contains(&subject),
+    };
+    let next_step = |start: &'static str| match (is_draining, moves.paused) {
+        (false, _) => start,
+        (true, false) => "wait for its drain, which `enfilade rebalance status` shows",
+        (true, true) => "its drain is paused; run `enfilade rebalance resume`",
+    };
     let mut reasons = Vec::new();
     if let Subject::Enclosure(id) = subject {
         let votes = facts
@@ -65,9 +75,10 @@ pub(super) fn removal_blockers(facts: &Facts, subject: Subject) -> Vec<String> {
         groups.dedup();
         if !groups.is_empty() {
             let groups = counted(groups.len(), "group", "groups");
+            let step =
+                next_step("move them to other enclosures first, with `enfilade enclosure drain`");
             reasons.push(format!(
-                "enclosure {id} holds metadata replicas of {groups}: move them to other \
-                 enclosures first, with `enfilade enclosure drain`"
+                "enclosure {id} holds metadata replicas of {groups}: {step}"
             ));
         }
     }
@@ -78,7 +89,8 @@ pub(super) fn removal_blockers(facts: &Facts, subject: Subject) -> Vec<String> {
             Subject::Enclosure(id) => format!("enclosure {id}"),
         };
         let shards = counted(shards, "shard", "shards");
-        reasons.push(format!("{name} still holds {shards}: drain it first"));
+        let step = next_step("drain it first");
+        reasons.push(format!("{name} still holds {shards}: {step}"));
     }
     reasons
 }

@@ -238,3 +238,23 @@ async fn rebuilds_are_estimated_at_the_rate_of_the_drives_that_can_receive_them(
     let ceiling = facts.view.tuning.pace_ceiling;
     assert_eq!(durability(&facts).repair_rate, 3 * ceiling);
 }
+
+#[test]
+fn a_refused_removal_advises_a_drain_only_if_there_is_none() {
+    let mut facts = facts(7, 4);
+    let hardware = facts.inspection.hardware();
+    facts.tally = Tally::of(&facts.view.topology, &hardware, &facts.volumes);
+    let enclosure = Subject::Enclosure(EnclosureId::new(2));
+    for (drain, paused, advice) in [
+        (None, true, "drain it first"),
+        (Some(enclosure), false, "wait for its drain"),
+        (Some(enclosure), true, "rebalance resume"),
+    ] {
+        facts.view.moves.drains.extend(drain);
+        facts.view.moves.paused = paused;
+        for subject in [enclosure, Subject::Drive(drive_of(&facts, 2, 0))] {
+            let reasons = removal_blockers(&facts, subject);
+            assert!(reasons[0].contains(advice), "{reasons:?}");
+        }
+    }
+}
