@@ -17,6 +17,8 @@ mod buckets;
 mod cluster;
 #[path = "e2e/connector.rs"]
 mod connector;
+#[path = "e2e/corruption.rs"]
+mod corruption;
 #[path = "e2e/coverage.rs"]
 mod coverage;
 #[path = "e2e/drives.rs"]

@@ -277,6 +277,12 @@ pub struct Volumes {
     pub at_risk: usize,
     /// Volumes with fewer than k members.
     pub unreadable: usize,
+    /// A lower bound on the volumes that have k members, but a stripe with too few fragments.
+    #[serde(default)]
+    pub partly_unreadable: usize,
+    /// A lower bound on the volumes with so many unverified shards that stripes may be unreadable.
+    #[serde(default)]
+    pub in_doubt: usize,
     /// Volumes that span fewer failure domains than their profile requires.
     pub violations: usize,
 }

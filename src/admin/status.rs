@@ -11,6 +11,7 @@ pub(super) mod inspect;
 pub(super) mod metrics;
 pub mod ports;
 pub(super) mod space;
+mod stripes;
 pub(super) mod tally;
 pub(super) mod unreported;
 mod verdict;
@@ -35,6 +36,7 @@ use enfilade_placement::{
 };
 
 use self::classes::ClassReview;
+use self::stripes::Stripes;
 use self::verdict::{process_reason, reasons, warnings};
 use crate::hardware::Inventory;
 use crate::model;
@@ -55,6 +57,8 @@ pub(crate) struct Facts {
     pub(crate) volumes: Vec<Volume>,
     /// Rows of the ledger.
     pub(crate) ledger: Vec<LedgerRow>,
+    /// The volumes of those rows.
+    pub(crate) ledger_volumes: Vec<Volume>,
     /// Each replica's view of its group.
     pub(crate) groups: Vec<GroupStatus>,
     /// The drive reports from heartbeats.
@@ -106,6 +110,7 @@ pub(crate) fn build(facts: &Facts, processes: &[model::Process]) -> model::Statu
     let effective = present_state(&facts.view, &facts.unreported, processes);
     let spaces = Spaces::new(facts, &effective.topology, &reports);
     let hardware = facts.inspection.hardware();
+    let stripes = Stripes::of(&effective.topology, &facts.ledger_volumes, &facts.ledger);
     let mut status = model::Status {
         metadata: true,
         cluster: facts.view.cluster.to_string(),
@@ -127,7 +132,7 @@ pub(crate) fn build(facts: &Facts, processes: &[model::Process]) -> model::Statu
         chains: chains(&facts.view),
         enclosures: enclosures(facts, &effective.topology, &spaces, processes),
         drives: drives(facts, &effective, &reports),
-        volumes: volumes(&facts.tally),
+        volumes: volumes(&facts.tally, &stripes),
         missing: missing(facts),
         durability: durability::durability(
             &effective,
@@ -137,7 +142,7 @@ pub(crate) fn build(facts: &Facts, processes: &[model::Process]) -> model::Statu
         ),
         space: Some(spaces.cluster),
         full: spaces.full,
-        tolerance_left: Some(tolerance_left(facts, &groups)),
+        tolerance_left: Some(tolerance_left(facts, &stripes, &groups)),
         unreachable_ports: facts.inspection.unreachable.clone(),
         groups,
         meta_devices: meta_devices(facts),
@@ -215,15 +220,16 @@ pub(crate) fn recovery(view: &RootView) -> model::recovery::Recovery {
     }
 }
 
-/// The number of further failures that the worst volume and the worst group tolerate.
-fn tolerance_left(facts: &Facts, groups: &[model::Group]) -> model::Tolerance {
+/// The number of further failures that the worst stripe and the worst group tolerate.
+fn tolerance_left(facts: &Facts, stripes: &Stripes, groups: &[model::Group]) -> model::Tolerance {
     let designed = facts.least_parity();
     let left = |group: &model::Group| {
         let lost = group.silent.len() + group.catching_up.len();
         group.tolerates.saturating_sub(lost)
     };
+    let spares = [facts.tally.least_spare, stripes.least_spare];
     model::Tolerance {
-        m: facts.tally.least_spare.unwrap_or(designed),
+        m: spares.into_iter().flatten().min().unwrap_or(designed),
         f: groups.iter().map(left).min().unwrap_or(0),
     }
 }
@@ -325,7 +331,7 @@ fn drives(facts: &Facts, view: &RootView, reports: &DriveReports<'_>) -> model::
     drives
 }
 
-fn volumes(tally: &Tally) -> model::Volumes {
+fn volumes(tally: &Tally, stripes: &Stripes) -> model::Volumes {
     let by_state = tally.by_state.iter();
     model::Volumes {
         total: tally.live(),
@@ -336,6 +342,8 @@ fn volumes(tally: &Tally) -> model::Volumes {
         degraded: tally.health.degraded,
         at_risk: tally.health.at_risk,
         unreadable: tally.health.unreadable,
+        partly_unreadable: stripes.unreadable,
+        in_doubt: stripes.in_doubt,
         violations: tally.violations,
     }
 }

@@ -148,11 +148,17 @@ fn data(text: &mut String, status: &Status) {
         line(text, "samples", &found);
     }
     let volumes = &status.volumes;
+    let stripes = match (volumes.partly_unreadable, volumes.in_doubt) {
+        (0, 0) => String::new(),
+        (0, doubted) => format!("; at least {doubted} in doubt"),
+        (lost, 0) => format!("; at least {lost} PARTLY UNREADABLE"),
+        (lost, doubted) => format!("; at least {lost} PARTLY UNREADABLE and {doubted} in doubt"),
+    };
     line(
         text,
         "volumes",
         &format!(
-            "{} ({}): {} whole, {} degraded, {} at risk, {} unreadable",
+            "{} ({}): {} whole, {} degraded, {} at risk, {} unreadable{stripes}",
             volumes.total,
             counted(volumes.by_state.iter()),
             volumes.whole,
@@ -344,7 +350,7 @@ fn drive_state(drive: &Drive) -> String {
 fn scrubbed(scrub: &Scrub) -> String {
     match scrub.complete {
         Some(age) => format!("{} ago, {} %", duration(age), scrub.percent),
-        None => format!("never, {} %", scrub.percent),
+        None => format!("never, {} % not due", scrub.percent),
     }
 }
 
@@ -581,11 +587,16 @@ mod tests {
             ..Status::default()
         };
         degraded.drives.total = 6;
+        (
+            degraded.volumes.partly_unreadable,
+            degraded.volumes.in_doubt,
+        ) = (2, 3);
         degraded.drives.by_state = [("healthy".into(), 4), ("unreachable".into(), 2)].into();
         let text = status(&degraded);
         for line in [
             "6 (4 healthy, 2 unreachable)",
             "0 more lost shards per volume (2 when healthy), 1 more lost metadata replicas",
+            "at least 2 PARTLY UNREADABLE and 3 in doubt",
             "87 % of 1.0 GiB in use",
         ] {
             assert!(text.contains(line), "{text}");

@@ -200,12 +200,16 @@ fn faulty_drives(findings: &mut Findings, drives: &[Drive], observations: &[Obse
 /// Reports what clients cannot read or write.
 fn data(findings: &mut Findings, status: &Status) {
     let advice = "see `enfilade status`; bring drives and enclosures back, or add some";
-    if status.volumes.unreadable > 0 {
-        let subject = counted(status.volumes.unreadable, "volume is", "volumes are");
+    let volumes = [
+        (status.volumes.unreadable, "unreadable"),
+        (status.volumes.partly_unreadable, "partly unreadable"),
+    ];
+    for (count, state) in volumes.into_iter().filter(|(count, _)| *count > 0) {
+        let subject = counted(count, "volume is", "volumes are");
         findings.add(
             (Failure, "devices"),
             "the cluster",
-            format!("{subject} unreadable"),
+            format!("{subject} {state}"),
             advice,
         );
     }

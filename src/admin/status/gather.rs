@@ -7,6 +7,7 @@ use enfilade_core::api::MetadataClient;
 use enfilade_placement::durability::Hardware;
 use enfilade_placement::{Topology, Volume};
 
+use super::stripes;
 use super::tally::Tally;
 use crate::local::LocalDrives;
 use crate::model;
@@ -60,7 +61,7 @@ pub(crate) async fn gather(
         } else {
             facts.reports = metadata.drive_reports().await?;
         }
-        facts.ledger = metadata.ledger(PAGE).await?;
+        (facts.ledger_volumes, facts.ledger) = stripes::read(metadata, PAGE).await?;
         facts.roles = metadata.roles().await?;
         count_volumes(metadata, processes, wanted, &mut facts).await?;
         anyhow::Ok(facts)

@@ -107,6 +107,7 @@ fn with_volume(facts: &Facts, processes: &[model::Process]) -> Facts {
     let effective = present_state(&facts.view, &facts.unreported, processes);
     let mut facts = facts.clone();
     facts.tally = Tally::of(&effective.topology, &facts.inspection.hardware(), [&volume]);
+    facts.ledger_volumes = vec![volume];
     facts
 }
 

@@ -99,6 +99,13 @@ fn data_reasons(status: &model::Status) -> Vec<String> {
         let subject = counted(volumes.unreadable, "volume is", "volumes are");
         reasons.push(format!("{subject} unreadable"));
     }
+    if volumes.partly_unreadable > 0 {
+        let subject = counted(volumes.partly_unreadable, "volume is", "volumes are");
+        reasons.push(format!(
+            "at least {subject} partly unreadable: some stripes have too few intact fragments; \
+             bring absent drives back, and see `enfilade volume ledger`"
+        ));
+    }
     if volumes.at_risk > 0 {
         let subject = counted(volumes.at_risk, "volume has", "volumes have");
         reasons.push(format!("{subject} no redundancy left"));

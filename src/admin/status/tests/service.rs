@@ -1,6 +1,7 @@
 //! Status messages about drives, and about stopping enclosures.
 
 use enfilade_host::hardware::Device;
+use enfilade_placement::BlobId;
 
 use super::*;
 use crate::api::hardware::stops;
@@ -128,4 +129,38 @@ fn enclosures_may_stop_while_reads_writes_and_quorums_remain() {
         what: LedgerRange::Whole,
     }));
     assert_eq!(reasons(&facts, &[1]), [true, false, true]);
+}
+
+#[test]
+fn corrupt_fragments_of_one_stripe_add_up_with_absent_members() {
+    let rot = |blob| LedgerRange::stripes(BlobId::new(blob), 0..=0);
+    // Expected: unreadable, partly unreadable, in doubt, and the further losses survived.
+    for (absent, ranges, expected) in [
+        (0, vec![rot(1), rot(2), rot(3)], (0, 0, 0, 1)),
+        (0, vec![rot(1); 2], (0, 0, 0, 0)),
+        (0, vec![rot(1); 3], (0, 1, 0, 0)),
+        (2, vec![rot(1)], (0, 1, 0, 0)),
+        (3, vec![rot(1)], (1, 0, 0, 0)),
+        (0, vec![LedgerRange::Whole; 2], (0, 0, 0, 2)),
+        (1, vec![LedgerRange::Whole, rot(1)], (0, 0, 1, 0)),
+    ] {
+        let mut facts = with_devices(0);
+        for drive in facts.view.topology.drives.values_mut().rev().take(absent) {
+            drive.state = DriveState::Gone;
+        }
+        let row = |(member, what)| LedgerRow {
+            volume: VolumeId::new(1),
+            member,
+            what,
+        };
+        facts.ledger = (0..).zip(ranges).map(row).collect();
+        let status = build(&facts, &[]);
+        let (all, left) = (status.volumes, status.tolerance_left.unwrap().m);
+        let found = (all.unreadable, all.partly_unreadable, all.in_doubt, left);
+        assert_eq!(found, expected, "{absent} {:?}", facts.ledger);
+        for lines in [status.reasons, failures(&facts)] {
+            let says = lines.iter().any(|one| one.contains("partly unreadable"));
+            assert_eq!(says, expected.1 > 0, "{lines:?}");
+        }
+    }
 }
