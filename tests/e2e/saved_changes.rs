@@ -313,6 +313,23 @@ async fn a_restore_with_a_nas_volume_does_not_finish_if_every_log_has_lost_its_e
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restore_does_not_finish_if_the_attachment_of_a_nas_volume_is_lost_too() {
+    let mut cluster = Cluster::start(&SMALL).await;
+    until_saved(&cluster).await;
+    attach_volume(&cluster).await;
+    until_saved(&cluster).await;
+    cluster.kill_all().await;
+    let roots = (1..=4).map(|id| chain(&cluster.data(), id).with_file_name("0"));
+    for folder in roots.filter(|folder| folder.exists()) {
+        lose_from(folder, BUCKET.as_bytes());
+    }
+    begin_restore(&cluster, &["--latest"]).await;
+    let error = try_to_finish(&mut cluster).await.unwrap_err();
+    assert!(error.contains("later changes of group 0"), "{error}");
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cluster_is_restored_without_the_folder_of_its_first_enclosure() {
     let mut cluster = Cluster::start(&[&SMALL[..], &["--processes"]].concat()).await;
     let client = cluster.client();

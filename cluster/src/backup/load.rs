@@ -153,6 +153,14 @@ impl SavedRoot {
         }))
     }
 
+    /// Its last log entry; `None` for a full backup.
+    pub fn entry(&self) -> Option<u64> {
+        match &self.rows {
+            Rows::Full(..) => None,
+            Rows::Changes(state) => Some(state.point.place.index),
+        }
+    }
+
     /// Its revision, and the names of the buckets that hold the files of a NAS volume. It builds
     /// the state in memory, because the drives may be full. Blocks.
     ///

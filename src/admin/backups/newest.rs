@@ -50,7 +50,9 @@ impl Recency {
 pub struct SavedState {
     /// How recent it is.
     pub recency: Recency,
-    /// Its buckets that hold the files of a NAS volume.
+    /// The last log entry of its root state, unless it is a full backup.
+    pub root_entry: Option<u64>,
+    /// The buckets that hold the files of a NAS volume, in it or in a backup that began later.
     pub nas_buckets: Vec<String>,
     /// The arguments of `meta restore` that restore it.
     pub arguments: String,
@@ -71,15 +73,23 @@ pub fn on_drives(cluster: ClusterId, drives: &[PathBuf]) -> Option<SavedState> {
     let changes = changes.map(|root| (root.saved_ms + CHANGES_LEAD_MS, root, None));
     let mut states = Vec::from_iter(changes.into_iter().chain(full));
     states.sort_by_key(|(reach_ms, ..)| Reverse(*reach_ms));
-    states.into_iter().find_map(|(_, root, folder)| {
-        let (revision, nas_buckets) = root.revision_and_nas_buckets().ok()?;
+    states.iter().find_map(|(_, root, folder)| {
+        let (revision, mut nas_buckets) = root.revision_and_nas_buckets().ok()?;
+        for (_, later, _) in states.iter().filter(|one| one.1.saved_ms > root.saved_ms) {
+            nas_buckets.extend(later.revision_and_nas_buckets().unwrap_or_default().1);
+        }
+        nas_buckets.sort();
+        nas_buckets.dedup();
         Some(SavedState {
             recency: Recency {
                 saved_ms: root.saved_ms,
                 latest: folder.is_none().then_some((root.incarnation, revision)),
             },
+            root_entry: root.entry(),
             nas_buckets,
-            arguments: folder.map_or("--latest".to_owned(), |path| shell::quote(&path)),
+            arguments: folder
+                .clone()
+                .map_or("--latest".to_owned(), |path| shell::quote(&path)),
         })
     })
 }
@@ -90,8 +100,8 @@ pub(crate) struct Loaded {
     pub(crate) entries: LoadedEntries,
     /// The time of the restored state, in milliseconds of Unix time.
     pub(crate) saved_ms: u64,
-    /// The time of the newest root state that this process can restore.
-    pub(crate) own_root_ms: u64,
+    /// The last entry of the root group that this process can restore.
+    pub(crate) own_root_entry: Option<u64>,
 }
 
 impl Loaded {
@@ -115,7 +125,7 @@ impl Loaded {
         let is_later = last.revision > self.plan.revision;
         let admitted = match is_later {
             _ if chain.group == PartitionId::ROOT => {
-                return is_later && last.saved_ms > self.own_root_ms;
+                return is_later && Some(last.place.index) > self.own_root_entry;
             }
             true if last.saved_ms > self.saved_ms + CHANGES_LEAD_MS => return true,
             true => chain.last_point(self.plan.revision),
@@ -144,7 +154,7 @@ mod tests {
             },
             entries: [(PartitionId::new(1), 10)].into(),
             saved_ms: 100_000,
-            own_root_ms: 102_000,
+            own_root_entry: Some(7),
         };
         // Points are (index, revision, second).
         for (group, points, is_ahead) in [
@@ -156,6 +166,7 @@ mod tests {
             (2, &[(1, 5, 101)], true),
             (0, &[(7, 5, 130)], false),
             (0, &[(7, 6, 102)], false),
+            (0, &[(7, 6, 103)], false),
             (0, &[(8, 6, 107)], true),
         ] {
             let (drive, group) = (tempfile::tempdir().unwrap(), PartitionId::new(group));

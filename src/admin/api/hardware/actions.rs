@@ -58,7 +58,7 @@ pub(super) fn removal_blockers(facts: &Facts, subject: Subject) -> Vec<String> {
     };
     let next_step = |start: &'static str| match (is_draining, moves.paused) {
         (false, _) => start,
-        (true, false) => "wait for its drain, which `enfilade rebalance status` shows",
+        (true, false) => "wait for its drain to finish, then retry",
         (true, true) => "its drain is paused; run `enfilade rebalance resume`",
     };
     let mut reasons = Vec::new();

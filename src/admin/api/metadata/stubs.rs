@@ -75,7 +75,7 @@ async fn local(cluster: &Cluster) -> Result<Holdings, AdminError> {
             plan,
             entries: cluster.metadata.loaded_entries().await?,
             saved_ms: recovery.backup_ms,
-            own_root_ms: newest.as_ref().map_or(0, |one| one.recency.saved_ms),
+            own_root_entry: newest.as_ref().and_then(|one| one.root_entry),
         });
         scans.extend(drives.into_iter().map(|drive| {
             let loaded = Arc::clone(&loaded);
@@ -127,7 +127,7 @@ pub(super) async fn check(
     let own = cluster.admin.local.enclosures();
     asked.dedup_by(|one, other| own.contains(&one.id.get()) && own.contains(&other.id.get()));
     let answers = join_all(asked.iter().map(|one| ask(cluster, one))).await;
-    let (mut states, mut ahead) = (Vec::new(), None);
+    let (mut states, mut ahead) = (Vec::new(), Vec::new());
     for (enclosure, answer) in asked.iter().zip(answers) {
         let (id, is_excused) = (
             enclosure.id,
@@ -135,7 +135,7 @@ pub(super) async fn check(
         );
         match answer {
             Ok(held) => {
-                ahead = ahead.or(held.ahead.map(|partition| (id, partition)));
+                ahead.extend(held.ahead.map(|partition| (id, partition)));
                 states.extend(held.newest.map(|state| (id, state)));
             }
             // Below level 3, a node may run a release that lacks the route.
@@ -148,6 +148,7 @@ pub(super) async fn check(
             }
         }
     }
+    let ahead = ahead.into_iter().min_by_key(|(_, group)| *group);
     let refusal = refusal(view.cluster, restored, &states, ahead);
     refusal.map_or(Ok(()), |text| Err(AdminError::conflict(text)))
 }
@@ -189,13 +190,22 @@ fn refusal(
     } else {
         return None;
     };
-    (!newest.nas_buckets.is_empty()).then(|| {
-        format!(
-            "cannot finish the restore: it may lack the only copy of files on the NAS volumes of \
-             {}, and {cause}. To keep this state all the same, pass --allow-lost-stubs",
-            newest.nas_buckets.join(", ")
-        )
-    })
+    // A state of the same age may come with a later backup that has more volumes.
+    let current = states
+        .iter()
+        .filter(|(_, one)| !newest.recency.exceeds(one.recency));
+    let buckets = BTreeSet::from_iter(current.flat_map(|(_, one)| one.nas_buckets.clone()));
+    let volumes = if !buckets.is_empty() {
+        format!("the NAS volumes of {}", Vec::from_iter(buckets).join(", "))
+    } else if ahead.is_some_and(|(_, group)| group == PartitionId::ROOT) {
+        "any NAS volume that was attached after it".to_owned()
+    } else {
+        return None;
+    };
+    Some(format!(
+        "cannot finish the restore: it may lack the only copy of files on {volumes}, and {cause}. \
+         To keep this state all the same, pass --allow-lost-stubs"
+    ))
 }
 
 #[cfg(test)]
@@ -219,6 +229,7 @@ mod tests {
             let states = saved.map(|(id, recency)| {
                 let state = SavedState {
                     recency,
+                    root_entry: None,
                     nas_buckets: Vec::from_iter(bucket.map(str::to_owned)),
                     arguments: "--latest".to_owned(),
                 };
