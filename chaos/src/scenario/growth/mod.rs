@@ -141,6 +141,11 @@ impl Lost {
     }
 }
 
+/// Whether a status reason counts the ledger's rows, which the walk judges instead.
+fn is_rows(reason: &str) -> bool {
+    reason.contains("range of fragments") || reason.contains("ranges of fragments")
+}
+
 /// The state of the run.
 pub(super) struct Growth {
     stage: Stage,
@@ -316,7 +321,6 @@ impl Growth {
     async fn left(&self) -> anyhow::Result<Left> {
         let ask = self.ask()?;
         let status = ask.status().await?;
-        let is_rows = |reason: &String| reason.contains("ranges of fragments");
         let reasons = status.reasons.into_iter();
         let reasons = reasons.filter(|reason| !is_rows(reason) && !self.lost.explains(reason));
         let mut other: Vec<String> = reasons.collect();
@@ -401,6 +405,13 @@ struct Left {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn one_ledger_row_is_recognised_like_several() {
+        assert!(is_rows("1 range of fragments is missing or corrupt"));
+        assert!(is_rows("2 ranges of fragments are missing or corrupt"));
+        assert!(!is_rows("1 shard of a volume is missing"));
+    }
 
     #[test]
     fn only_what_was_given_up_explains_a_complaint() {
