@@ -209,8 +209,12 @@ fn chain(data: &Path, enclosure: u32) -> PathBuf {
 
 /// A stopped cluster with a NAS volume, whose last write has been saved.
 async fn saved_by_all() -> Cluster {
-    let mut cluster = Cluster::start(&[&SMALL[..], &["--processes"]].concat()).await;
+    let cluster = Cluster::start(&[&SMALL[..], &["--processes"]].concat()).await;
     attach_volume(&cluster).await;
+    write_and_kill(cluster).await
+}
+
+async fn write_and_kill(mut cluster: Cluster) -> Cluster {
     let client = cluster.client();
     client.create_bucket().bucket("later").send().await.unwrap();
     until_saved(&cluster).await;
@@ -303,13 +307,24 @@ async fn a_restore_with_a_nas_volume_does_not_finish_without_late_or_damaged_cha
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_restore_with_a_nas_volume_does_not_finish_if_every_log_has_lost_its_end() {
-    let mut cluster = saved_by_all().await;
+    assert_lost_ends_need_consent(saved_by_all().await).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restore_without_a_nas_volume_does_not_finish_if_every_log_has_lost_its_end() {
+    assert_lost_ends_need_consent(write_and_kill(Cluster::start(&SMALL).await).await).await;
+}
+
+async fn assert_lost_ends_need_consent(mut cluster: Cluster) {
     let chains = (1..=4).map(|id| chain(&cluster.data(), id));
     for folder in chains.filter(|folder| folder.exists()) {
         lose_from(folder, b"last-stub");
     }
     begin_restore(&cluster, &["--latest"]).await;
     assert_refused(&mut cluster).await;
+    cluster.up().await;
+    eventually(|| cluster.admin(&["meta", "restore", "finish", "--allow-lost-stubs"])).await;
+    cluster.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -44,8 +44,8 @@ pub struct RestoreFinishArgs {
     /// earlier finish. A later restore cannot bring that data back.
     #[arg(long)]
     pub(crate) discard_newer: bool,
-    /// Keeps a state that is not the newest although NAS volumes may have no other copy of newer
-    /// files.
+    /// Keeps a state that is not the newest, although the latest was requested or NAS volumes may
+    /// have no other copy of newer files.
     #[arg(long)]
     pub(crate) allow_lost_stubs: bool,
     #[command(flatten)]

@@ -1,5 +1,5 @@
-//! Keeps a recovery from ending on a state that may lack the versions that the stubs of NAS volumes
-//! name, while some enclosure holds a newer one (PROTOCOLS 9).
+//! Keeps a recovery from ending on an older state than some enclosure holds, if the operator asked
+//! for the latest or the stubs of NAS volumes may name versions that it lacks (PROTOCOLS 9).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -104,8 +104,8 @@ async fn ask(cluster: &Cluster, enclosure: &Enclosure) -> anyhow::Result<Holding
     answer.context("it did not respond in time")?
 }
 
-/// Refuses if an enclosure holds a newer state that has NAS volumes or, unless `force`, if one
-/// does not say what it holds.
+/// Refuses if an enclosure holds a newer state that is needed or, unless `force`, if one does not
+/// say what it holds.
 pub(super) async fn check(
     cluster: &Cluster,
     view: &RootView,
@@ -195,16 +195,19 @@ fn refusal(
         .iter()
         .filter(|(_, one)| !newest.recency.exceeds(one.recency));
     let buckets = BTreeSet::from_iter(current.flat_map(|(_, one)| one.nas_buckets.clone()));
-    let volumes = if !buckets.is_empty() {
-        format!("the NAS volumes of {}", Vec::from_iter(buckets).join(", "))
+    let lost = if !buckets.is_empty() {
+        let buckets = Vec::from_iter(buckets).join(", ");
+        format!("the only copy of files on the NAS volumes of {buckets}")
     } else if ahead.is_some_and(|(_, group)| group == PartitionId::ROOT) {
-        "any NAS volume that was attached after it".to_owned()
+        "saved writes, including the files of any NAS volume that was attached later".to_owned()
+    } else if restored.latest.is_some() {
+        "saved writes".to_owned()
     } else {
         return None;
     };
     Some(format!(
-        "cannot finish the restore: it may lack the only copy of files on {volumes}, and {cause}. \
-         To keep this state all the same, pass --allow-lost-stubs"
+        "cannot finish the restore: it may lack {lost}, and {cause}. To keep this state all the \
+         same, pass --allow-lost-stubs"
     ))
 }
 
@@ -215,7 +218,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_stale_root_or_partition_is_refused_only_with_a_nas_volume() {
+    fn a_stale_root_or_partition_is_refused_for_the_latest_state_or_with_a_nas_volume() {
         let changes = |seconds: u64, revision| Recency {
             saved_ms: seconds * 1000,
             latest: Some((Incarnation::new(1), revision)),
@@ -244,9 +247,17 @@ mod tests {
         ] {
             let text = judge(restored, Some("media")).unwrap();
             assert!(text.contains(cause) && text.contains("media"), "{text}");
-            assert_eq!(judge(restored, None), None);
+            let text = judge(restored, None).unwrap();
+            assert!(text.contains(cause) && !text.contains("NAS"), "{text}");
+            let chosen = Recency {
+                latest: None,
+                ..restored
+            };
+            assert_eq!(judge(chosen, None), None);
+            assert!(judge(chosen, Some("media")).is_some());
         }
         // An idle partition is marked less often.
         assert_eq!(judge(changes(867, 7), Some("media")), None);
+        assert_eq!(judge(changes(867, 7), None), None);
     }
 }

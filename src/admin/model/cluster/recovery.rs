@@ -35,7 +35,7 @@ pub struct FinishRequest {
     /// Also ends the retention of unreferenced data.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub discard_newer: bool,
-    /// Finishes although a newer state has NAS volumes.
+    /// Finishes although the latest changes were not all loaded, or a newer state has NAS volumes.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub allow_lost_stubs: bool,
 }
