@@ -284,7 +284,7 @@ impl Cluster {
         Ok(&self.run.enclosures)
     }
 
-    /// Kills the process of an enclosure, and returns when it is gone.
+    /// Kills the process of an enclosure, and returns when the parent can start it again.
     pub(crate) async fn kill(&mut self, id: u32) -> anyhow::Result<()> {
         let enclosures = self.enclosures()?;
         let enclosure = enclosures.iter().find(|enclosure| enclosure.id == id);
@@ -292,7 +292,17 @@ impl Cluster {
         let process = enclosure
             .process()
             .with_context(|| format!("enclosure {id} does not run"))?;
-        process::kill(&[process]).await
+        process::kill(&[process]).await?;
+        let began = Instant::now();
+        let is_killed = |enclosure: &Enclosure| enclosure.process() == Some(process);
+        while self.enclosures()?.iter().any(is_killed) {
+            ensure!(
+                began.elapsed() < process::GONE,
+                "the parent has not recorded the exit of enclosure {id}"
+            );
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+        Ok(())
     }
 
     /// Kills the parent and every enclosure at once, and returns when all are gone.
@@ -382,5 +392,45 @@ impl Cluster {
         let text = String::from_utf8_lossy(&text);
         let lines: Vec<&str> = text.lines().collect();
         lines[lines.len().saturating_sub(15)..].join("\n")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_kill_waits_for_a_slow_parent() {
+        let (folder, patience) = (tempfile::tempdir().unwrap(), Duration::from_secs(240));
+        let login = Login {
+            user: "chaos".to_owned(),
+            password: "chaos-chaos-chaos".to_owned(),
+        };
+        let shape = Shape {
+            enclosures: 3,
+            drives: 1,
+            profile: "2+1".to_owned(),
+            processes: true,
+            files: None,
+            drive_capacity: None,
+            node_limits: "",
+            volume_target: None,
+        };
+        let (program, data) = (find(None).unwrap(), folder.path().join("data"));
+        let mut cluster = Cluster::new(&program, folder.path(), &data, shape, login);
+        cluster.up(patience).await.unwrap();
+        let parent = [Process::of(cluster.parent.as_ref().unwrap().id().unwrap()).unwrap()];
+        process::signal("-STOP", &parent).await.unwrap();
+        let kill = async {
+            cluster.kill(2).await.unwrap();
+            cluster.enclosures().unwrap()[1].process()
+        };
+        let resume = async {
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            process::signal("-CONT", &parent).await.unwrap();
+        };
+        assert_eq!(tokio::join!(kill, resume).0, None);
+        cluster.start_enclosure(2).await.unwrap();
+        cluster.stop(patience).await.unwrap();
     }
 }

@@ -6,7 +6,7 @@ use anyhow::{Context, bail, ensure};
 use tokio::process::Command;
 
 /// How long the kernel may take to end a killed process: its open files are flushed and closed.
-const GONE: Duration = Duration::from_secs(30);
+pub(super) const GONE: Duration = Duration::from_secs(30);
 
 /// A process, identified by id and start time because ids are reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,7 +47,7 @@ pub(crate) async fn terminate(process: &Process) -> anyhow::Result<()> {
     signal("-TERM", &[*process]).await
 }
 
-async fn signal(signal: &str, processes: &[Process]) -> anyhow::Result<()> {
+pub(super) async fn signal(signal: &str, processes: &[Process]) -> anyhow::Result<()> {
     let living = processes.iter().filter(|process| process.is_alive());
     let pids: Vec<String> = living.map(|process| process.pid.to_string()).collect();
     ensure!(!pids.is_empty(), "none of {processes:?} lives");
