@@ -34,9 +34,8 @@ const START_TIMEOUT: Duration = Duration::from_secs(20);
 const START_POLL: Duration = Duration::from_millis(200);
 
 /// The next step if a second restore is refused too.
-const IF_DAMAGED: &str = "If that is refused too, the changes are damaged: restore and finish the \
-    newest full backup in `enfilade meta list`, if it is later than this state, with \
-    --allow-lost-stubs";
+const IF_DAMAGED: &str = "If that is refused too, the changes are damaged: restore the newest full \
+    backup, a manual one or one in `enfilade meta list`, if it is later than this state";
 
 /// What the drives of a process hold.
 #[derive(Serialize, Deserialize)]
