@@ -17,6 +17,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, bail, ensure};
 use tokio::process::{Child, Command};
 
+use crate::client::raw;
 pub(crate) use ask::{Ask, Status};
 pub(crate) use binary::find;
 pub(crate) use nodes::Nodes;
@@ -220,7 +221,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// Waits until the cluster that was launched has the wanted status.
+    /// Waits until the cluster that was launched has started and has the wanted status. The status
+    /// describes the enclosures, and can be healthy while the parent still refuses commands.
     async fn ready(
         &mut self,
         patience: Duration,
@@ -238,9 +240,12 @@ impl Cluster {
             }
             // The file of an earlier run names another process.
             let run = RunFile::read(&self.data).unwrap_or_default();
-            if run.pid == pid && run.admin.is_some() {
+            if let Some(admin) = run.admin.filter(|_| run.pid == pid) {
                 self.run = run;
-                if self.status().await.is_ok_and(|status| wanted(&status)) {
+                let probe = tokio::time::timeout(patience, raw::get(admin, "/health/started"));
+                if matches!(probe.await, Ok(Ok((200, _))))
+                    && self.status().await.is_ok_and(|status| wanted(&status))
+                {
                     return Ok(());
                 }
             }
@@ -418,7 +423,9 @@ mod tests {
         };
         let (program, data) = (find(None).unwrap(), folder.path().join("data"));
         let mut cluster = Cluster::new(&program, folder.path(), &data, shape, login);
-        cluster.up(patience).await.unwrap();
+        cluster.launch().unwrap();
+        // The first status precedes the end of the start, which `ready` must await by itself.
+        cluster.ready(patience, |_| true).await.unwrap();
         let parent = [Process::of(cluster.parent.as_ref().unwrap().id().unwrap()).unwrap()];
         process::signal("-STOP", &parent).await.unwrap();
         let kill = async {
