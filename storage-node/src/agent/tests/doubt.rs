@@ -23,10 +23,7 @@ impl Ward {
         for number in 1..=NODES {
             self.nodes.remove(EnclosureId::new(number));
         }
-        let station = &self.stations[&(u32::from(member) + 1)];
-        station.agent.context.stop.cancel();
-        station.drive.take_away(&self.key(member).file());
-        self.restart(member).await;
+        self.restart_without_log(member).await;
         let mut written = Vec::new();
         for (id, len, layout) in [
             (50, 2 * 8192, Layout::Full),
@@ -117,10 +114,7 @@ async fn damaged_members_and_one_in_doubt_do_not_wait_for_each_other() {
         ward.nodes.remove(EnclosureId::new(number));
     }
     for member in [0, 3] {
-        let station = &ward.stations[&(u32::from(member) + 1)];
-        station.agent.context.stop.cancel();
-        station.drive.take_away(&ward.key(member).file());
-        ward.restart(member).await;
+        ward.restart_without_log(member).await;
         // A restart makes it reachable, and two members in doubt would end the doubt of the third.
         ward.nodes.remove(EnclosureId::new(u32::from(member) + 1));
         let (engine, log) = (ward.engine(member), MissingLog::unknown(ward.key(member)));
@@ -152,10 +146,7 @@ async fn a_member_that_started_without_its_log_vouches_for_no_other() {
         ward.nodes.remove(EnclosureId::new(number));
     }
     // Only this member responds. It has parity, so it would know every blob if it were complete.
-    let station = &ward.stations[&4];
-    station.agent.context.stop.cancel();
-    station.drive.take_away(&ward.key(3).file());
-    ward.restart(3).await;
+    ward.restart_without_log(3).await;
     assert!(ward.engine(3).shard_stats(ward.key(3)).is_none());
     tokio::time::sleep(ward.engine(2).host().settings.presence_interval * 5).await;
     assert_eq!(ward.knows(2), Completeness::InDoubt);

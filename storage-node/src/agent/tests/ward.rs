@@ -330,13 +330,27 @@ impl Ward {
 
     /// Ends a node, and starts it on what its drive has kept.
     pub(super) async fn restart(&mut self, member: u8) {
+        self.restart_after(member, |_| ()).await;
+    }
+
+    /// Like [`Ward::restart`], but the member's log vanishes while no agent can notice. Returns
+    /// whether it had one.
+    pub(super) async fn restart_without_log(&mut self, member: u8) -> bool {
+        let log = self.key(member).file();
+        self.restart_after(member, |drive| drive.take_away(&log))
+            .await
+    }
+
+    async fn restart_after<T>(&mut self, member: u8, change: impl FnOnce(&MemoryDrive) -> T) -> T {
         let number = u32::from(member) + 1;
         let station = self.stations.remove(&number).unwrap();
         station.agent.shutdown().await;
         self.nodes.remove(EnclosureId::new(number));
         drop(station.node);
+        let changed = change(&station.drive);
         let station = open(&self.metadata, &self.nodes, number, station.drive).await;
         self.stations.insert(number, station);
+        changed
     }
 
     pub(super) async fn stop(self) {

@@ -72,11 +72,7 @@ async fn a_log_that_vanishes_under_a_running_node_is_entered_and_rebuilt() {
 async fn a_log_that_is_gone_with_its_index_is_missed_by_what_the_root_group_says() {
     let mut ward = Ward::new().await;
     let written = ward.fill().await;
-    let drive = ward.drive(2);
-    let vanish = || assert!(drive.take_away(&ward.key(2).file()));
-    ward.stations[&3].agent.context.stop.cancel();
-    vanish();
-    ward.restart(2).await;
+    assert!(ward.restart_without_log(2).await);
     ward.until_whole(2, &written).await;
     let rebuilt = ward.stations[&3].node.host().metrics().repair.rebuilt.get();
     assert_eq!(rebuilt, 8, "what was lost, and no more");
