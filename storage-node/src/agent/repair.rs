@@ -9,6 +9,7 @@
 mod fragments;
 mod partial;
 mod prove;
+mod salvage;
 mod unreferenced;
 
 use std::collections::BTreeMap;

@@ -70,6 +70,9 @@ pub enum Cause {
     Scrub,
     /// Rewriting logs without their dead data.
     Compaction,
+    /// Repairing a stripe with too few sources. A read also returns fragments that are marked as
+    /// corrupt, if their checksums match; they may be silently corrupt. Needs cluster level 3.
+    Salvage,
 }
 
 impl Cause {
@@ -78,7 +81,7 @@ impl Cause {
         match self {
             Self::Get => "get",
             Self::Put => "put",
-            Self::Repair => "repair",
+            Self::Repair | Self::Salvage => "repair",
             Self::Rebalance => "rebalance",
             Self::Scrub => "scrub",
             Self::Compaction => "compaction",

@@ -55,6 +55,13 @@ enum Fault {
     },
 }
 
+/// How a read treats fragments that are marked as corrupt.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Marks {
+    Obey,
+    Ignore,
+}
+
 /// The log that was read, if any, and the result of each range.
 type Read = (Option<LogId>, RangeResults);
 
@@ -138,6 +145,30 @@ impl Engine {
         }
     }
 
+    /// Reads the ranges whose answer is `Corrupt` again, ignoring their marks, and replaces each
+    /// answer whose checksums now match. The marks stay.
+    pub(crate) async fn reread_marked(
+        self: &Arc<Self>,
+        key: ShardKey,
+        blob: BlobId,
+        ranges: &[FragmentRange],
+        answers: &mut [Result<Blocks, FragmentFault>],
+    ) {
+        let (ranges, marked): (Vec<FragmentRange>, Vec<_>) =
+            std::iter::zip(ranges.iter().copied(), answers)
+                .filter(|(_, answer)| matches!(answer, Err(FragmentFault::Corrupt)))
+                .unzip();
+        if ranges.is_empty() {
+            return;
+        }
+        let read = self.read_blocking(key, blob, &ranges, Marks::Ignore);
+        if let Ok(Ok((_, again))) = self.unless_reads_hang(read).await {
+            for (answer, again) in marked.into_iter().zip(again) {
+                *answer = again.or(Err(FragmentFault::Corrupt));
+            }
+        }
+    }
+
     fn find(&self, key: ShardKey) -> Option<ShardSnapshot> {
         let shard = self.shard(key, false)?;
         let log = lock(&shard.log);
@@ -159,13 +190,24 @@ impl Engine {
         if let Some(read) = self.read_here(key, blob, ranges, verifier).await {
             return Ok(read);
         }
+        self.read_blocking(key, blob, ranges, Marks::Obey).await
+    }
+
+    /// Reads and verifies on a blocking thread.
+    async fn read_blocking(
+        self: &Arc<Self>,
+        key: ShardKey,
+        blob: BlobId,
+        ranges: &[FragmentRange],
+        marks: Marks,
+    ) -> Result<Read, FragmentFault> {
         let permit = self.read_permit().await;
         let (engine, ranges) = (Arc::clone(self), ranges.to_vec());
         let read = sync::blocking(move || {
             let _permit = permit;
             let clock = &engine.host.env.clock;
             let began = clock.now();
-            let read = engine.read_now(key, blob, &ranges);
+            let read = engine.read_now(key, blob, &ranges, marks);
             engine.pulse.note(clock.now().saturating_sub(began));
             read
         });
@@ -281,11 +323,18 @@ impl Engine {
         Some((key.file(), offset))
     }
 
-    fn read_now(&self, key: ShardKey, blob: BlobId, ranges: &[FragmentRange]) -> Read {
+    fn read_now(
+        &self,
+        key: ShardKey,
+        blob: BlobId,
+        ranges: &[FragmentRange],
+        marks: Marks,
+    ) -> Read {
         let all = |fault: Fault| vec![Err(fault); ranges.len()];
-        let Some(found) = self.find(key) else {
+        let Some(mut found) = self.find(key) else {
             return (None, all(FragmentFault::Missing.into()));
         };
+        found.spoilt &= marks == Marks::Obey;
         let read = || {
             let file = self.log_file(found.log)?;
             let planned = found.planner(self.rows(), blob).plan(ranges);

@@ -6,7 +6,7 @@
 //! the CRC-64 of the client's data decides: the blob is decoded without one member, then without
 //! two, and so on until the CRC matches. Every fragment that differs from that decoding is corrupt.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use crc_fast::{CrcAlgorithm, checksum_combine};
@@ -89,23 +89,63 @@ struct Tally {
     crcs: Vec<Option<u64>>,
     /// Fragments that differ from the decoding for the first set.
     wrong: Vec<CorruptFragment>,
+    /// Inclusive runs of stripes by member, whose fragment differs or could not be read.
+    unproven: BTreeMap<usize, Vec<(u32, u32)>>,
+}
+
+/// The result of a decoding that has the record's CRC.
+pub(crate) struct Proof {
+    /// The fragments that differ from it.
+    pub(crate) wrong: Vec<CorruptFragment>,
+    /// Those and the unreadable ones, as member and inclusive stripe run. All others are correct.
+    pub(crate) unproven: Vec<(usize, (u32, u32))>,
+}
+
+impl From<Tally> for Proof {
+    fn from(
+        Tally {
+            wrong, unproven, ..
+        }: Tally,
+    ) -> Self {
+        let runs = |(member, runs)| std::iter::repeat(member).zip(runs);
+        let unproven = unproven.into_iter().flat_map(runs).collect();
+        Self { wrong, unproven }
+    }
 }
 
 impl Examination<'_> {
+    /// Also examines fragments that are marked as corrupt, if their checksums match.
+    pub(crate) fn include_marked(&mut self) {
+        for (_, sources) in &mut self.parts {
+            sources.include_marked();
+        }
+    }
+
     /// Verifies the blob against its record.
     ///
     /// # Errors
     /// [`RebuildError::TooFew`] if a stripe is currently unreadable.
     pub(crate) async fn examine(&self) -> Result<Finding, RebuildError> {
+        Ok(match self.prove().await? {
+            Some(proof) if proof.wrong.is_empty() => Finding::Right,
+            Some(proof) => Finding::Wrong(proof.wrong),
+            None => Finding::Unclear,
+        })
+    }
+
+    /// Searches for a decoding that has the record's CRC.
+    ///
+    /// # Errors
+    /// As for [`Self::examine`].
+    pub(crate) async fn prove(&self) -> Result<Option<Proof>, RebuildError> {
         let shape = self.shape()?;
         let right = |crc: &Option<u64>| *crc == Some(self.blob.crc64);
         let all = [(0, u32::MAX)];
         let plain = self.read(vec![BTreeSet::new()], &all, 0).await?;
         match (plain.crcs.iter().any(right), plain.wrong.is_empty()) {
-            (true, true) => return Ok(Finding::Right),
-            (true, false) => return Ok(Finding::Wrong(plain.wrong)),
+            (true, _) => return Ok(Some(plain.into())),
             // The fragments are consistent, so excluding members changes nothing.
-            (false, true) => return Ok(Finding::Unclear),
+            (false, true) => return Ok(None),
             (false, false) => {}
         }
         let members: Vec<usize> = shape.stored().collect();
@@ -120,13 +160,18 @@ impl Examination<'_> {
             let tally = self.read(vec![tally.sets[found].clone()], &all, 0).await?;
             // A mismatch here means that the blob changed between the two reads.
             if tally.crcs.iter().any(right) {
-                return Ok(match tally.wrong.is_empty() {
-                    true => Finding::Right,
-                    false => Finding::Wrong(tally.wrong),
-                });
+                return Ok(Some(tally.into()));
             }
         }
-        Ok(Finding::Unclear)
+        Ok(None)
+    }
+
+    /// Checks that the given inclusive stripe runs can be decoded.
+    ///
+    /// # Errors
+    /// [`RebuildError::TooFew`] if they cannot.
+    pub(crate) async fn check_readable(&self, runs: &[(u32, u32)]) -> Result<(), RebuildError> {
+        self.read(Vec::new(), runs, 0).await.map(drop)
     }
 
     /// Whether the fragments of the given inclusive stripe runs are consistent.
@@ -156,6 +201,7 @@ impl Examination<'_> {
             crcs: vec![Some(0); sets.len()],
             sets,
             wrong: Vec::new(),
+            unproven: BTreeMap::new(),
         };
         for (extent, sources) in &self.parts {
             let stripes = (extent.first_stripe..).take(extent.stripes as usize);
@@ -249,6 +295,7 @@ impl Tally {
     fn take(&mut self, codec: &Codec, stripe: &Stripe) -> Result<(), ErasureError> {
         let make =
             |set: &BTreeSet<usize>| DecodedStripe::without(codec, self.shape, &stripe.there, set);
+        let earlier = self.wrong.len();
         let plain = make(&BTreeSet::new())?;
         // Consistent fragments decode to the same data for every set.
         let same = plain.filter(|made| made.differ(&stripe.there).is_empty());
@@ -275,6 +322,19 @@ impl Tally {
             let join =
                 |(crc, here)| checksum_combine(CrcAlgorithm::Crc64Nvme, crc, here, stripe.len);
             *crc = crc.zip(here).map(join);
+        }
+        let is_unread = |member: &usize| stripe.there.iter().all(|one| one.0 != *member);
+        let wrong = self.wrong[earlier..]
+            .iter()
+            .map(|one| usize::from(one.member));
+        for member in self.shape.stored().filter(is_unread).chain(wrong) {
+            let runs = self.unproven.entry(member).or_default();
+            match runs.last_mut() {
+                Some((_, last)) if last.checked_add(1) == Some(stripe.number) => {
+                    *last = stripe.number
+                }
+                _ => runs.push((stripe.number, stripe.number)),
+            }
         }
         Ok(())
     }

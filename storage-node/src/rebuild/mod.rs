@@ -341,6 +341,10 @@ impl Rebuild {
         let member = usize::from(key.member);
         let decode = move || {
             let one = |(unit, others): (&u32, &Vec<(usize, Bytes)>)| {
+                // In a salvage, the shard is one of its own sources.
+                if let Some((_, own)) = others.iter().find(|one| one.0 == member) {
+                    return Ok(own.clone());
+                }
                 let mut made = vec![0; *unit as usize];
                 let others: Vec<(usize, &[u8])> =
                     others.iter().map(|(i, bytes)| (*i, &bytes[..])).collect();

@@ -183,6 +183,11 @@ impl Sources {
         }
     }
 
+    /// Also reads the fragments that are marked as corrupt; see [`Cause::Salvage`].
+    pub(super) const fn include_marked(&mut self) {
+        self.cause = Cause::Salvage;
+    }
+
     fn avoids(&self, source: &Source, stripe: u32) -> bool {
         let mut avoided = self.avoided.iter();
         avoided.any(|(member, run)| *member == source.member && (run.0..=run.1).contains(&stripe))

@@ -305,6 +305,11 @@ impl StorageNode {
         let began = self.host.env.clock.now();
         let ranges = request.ranges.clone();
         let mut answers = engine.read_for(key, request.blob, ranges, verifier).await;
+        if request.cause == Cause::Salvage {
+            engine
+                .reread_marked(key, request.blob, &request.ranges, &mut answers)
+                .await;
+        }
         let read = answers.iter().flatten().map(|b| b.bytes.len() as u64).sum();
         self.host.metrics.count_read(request.cause, read);
         if request.cause == Cause::Get {

@@ -9,7 +9,7 @@ use crate::agent::gc::orphans::outside;
 use crate::api::Owner;
 use crate::api::read::InventoryBlob;
 use crate::api::shape::Shape;
-use crate::rebuild::{OwnerLookup, Rebuild, Subject};
+use crate::rebuild::{OwnerLookup, Rebuild, RebuildError, Sources, Subject};
 
 /// The reference state of a blob.
 enum Reference {
@@ -65,8 +65,19 @@ impl ShardRepair {
         let wanted = runs.iter().flat_map(|run| inside(*run, &extents));
         let wanted: Vec<(u32, u32)> = wanted.collect();
         self.prove(context, rebuild, &blob, &wanted).await?;
-        self.restore(context, rebuild, (&blob, &owner), wanted)
-            .await?;
+        let marked = here.map(|here| here.bad).unwrap_or_default();
+        let subject = (&*blob, &owner);
+        match self.restore(context, rebuild, subject, &wanted).await {
+            Err(few @ RepairError::Rebuild(RebuildError::TooFew { .. })) => {
+                let sources =
+                    Box::pin(self.proven_sources(context, rebuild, &blob, &wanted, &marked));
+                let sources = sources.await?.ok_or(few)?;
+                self.restore_from(&sources, rebuild, subject, &wanted)
+                    .await?;
+                tracing::info!(?key, blob = %id, "salvaged fragments that were marked as corrupt");
+            }
+            other => other?,
+        }
         let needless = outside(engine, key, id, &extents).await?;
         if !needless.is_empty() {
             engine.delete(key, id, needless).await?;
@@ -85,7 +96,7 @@ impl ShardRepair {
     ) -> Result<(), RepairError> {
         let extents = self.extents(blob);
         let wanted = Vec::from_iter(runs.iter().flat_map(|run| inside(*run, &extents)));
-        match self.restore(context, rebuild, (blob, owner), wanted).await {
+        match self.restore(context, rebuild, (blob, owner), &wanted).await {
             Ok(()) => Ok(()),
             Err(_) => self.repair_blob(context, rebuild, blob.id, runs).await,
         }
@@ -97,14 +108,25 @@ impl ShardRepair {
         context: &Context,
         rebuild: &Rebuild,
         (blob, owner): (&Blob, &Owner),
-        runs: Vec<(u32, u32)>,
+        runs: &[(u32, u32)],
     ) -> Result<(), RepairError> {
         let sources = self
             .sources
             .avoiding(self.listed_of(context, blob.id).await?);
+        self.restore_from(&sources, rebuild, (blob, owner), runs)
+            .await
+    }
+
+    async fn restore_from(
+        &self,
+        sources: &Sources,
+        rebuild: &Rebuild,
+        (blob, owner): (&Blob, &Owner),
+        runs: &[(u32, u32)],
+    ) -> Result<(), RepairError> {
         let subject = Subject { blob, owner };
-        for (first, last) in runs {
-            let work = rebuild.restore(&self.target, &sources, &subject, first..=last);
+        for &(first, last) in runs {
+            let work = rebuild.restore(&self.target, sources, &subject, first..=last);
             let rebuilt = work.await?.rebuilt;
             let (key, blob) = (self.target.key, blob.id);
             tracing::debug!(?key, %blob, first, last, rebuilt, "rebuilt fragments");

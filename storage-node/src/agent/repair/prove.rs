@@ -11,7 +11,7 @@ use enfilade_core::api::root::{LedgerRange, LedgerRow};
 use enfilade_placement::BlobId;
 use parking_lot::Mutex;
 
-use super::{RepairError, ShardRepair};
+use super::{RepairError, ShardRepair, salvage};
 use crate::agent::Context;
 use crate::agent::verify::{faults, sample};
 use crate::engine::Throttle;
@@ -48,7 +48,7 @@ impl ShardRepair {
         let at = (engine.as_ref(), Throttle::default());
         let examination = sample::examination(context, rebuild, at, blob).await?;
         // Require the suspect fragments: the others may be consistent without them.
-        let examination = Examination {
+        let mut examination = Examination {
             about: Some(SuspectFragments {
                 volume: key.volume,
                 member: usize::from(key.member),
@@ -64,7 +64,14 @@ impl ShardRepair {
             Err(few @ RebuildError::TooFew { .. }) => Some(few),
             Err(error) => return Err(error.into()),
         };
-        match examination.examine().await? {
+        let finding = match examination.examine().await {
+            Err(RebuildError::TooFew { .. }) if salvage::is_enabled(context) => {
+                examination.include_marked();
+                examination.examine().await
+            }
+            other => other,
+        };
+        match finding? {
             Finding::Right => Ok(()),
             Finding::Wrong(wrong) => {
                 // Record them before any rebuild, so that none is used as a source.
@@ -124,7 +131,7 @@ impl ShardRepair {
         Ok(found)
     }
 
-    fn forget_listed(&self) {
+    pub(super) fn forget_listed(&self) {
         *self.listed.0.lock() = None;
     }
 }

@@ -3,6 +3,7 @@
 mod absent;
 mod restored;
 mod returned;
+mod salvage;
 mod wrong;
 
 use bytes::Bytes;

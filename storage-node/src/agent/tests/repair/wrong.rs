@@ -14,7 +14,7 @@ async fn sample(ward: &Ward, number: u32) {
     sample_once(context, &rebuild).await;
 }
 
-async fn assert_right(ward: &Ward, blob: &Blob, members: &[Vec<Bytes>]) {
+pub(super) async fn assert_right(ward: &Ward, blob: &Blob, members: &[Vec<Bytes>]) {
     let shape = crate::api::shape::Shape::of(blob).unwrap();
     for member in shape.stored() {
         for (stripe, right) in (0..).zip(&members[member]) {
