@@ -103,7 +103,8 @@ fn data_reasons(status: &model::Status) -> Vec<String> {
         let subject = counted(volumes.partly_unreadable, "volume is", "volumes are");
         reasons.push(format!(
             "at least {subject} partly unreadable: some stripes have too few intact fragments; \
-             bring absent drives back, and see `enfilade volume ledger`"
+             check cables and controllers, bring absent drives back, and see `enfilade volume \
+             ledger`"
         ));
     }
     if volumes.at_risk > 0 {

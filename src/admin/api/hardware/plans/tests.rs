@@ -2,7 +2,8 @@ use std::time::Duration;
 
 use enfilade_core::api::heartbeat::{DriveBeat, DriveReport};
 use enfilade_core::api::moves::{Intent, Reason, Stage};
-use enfilade_placement::{Chain, Epoch, IntentId, Profile, VolumeId};
+use enfilade_core::api::root::LedgerRow;
+use enfilade_placement::{BlobId, Chain, Epoch, IntentId, Profile, VolumeId};
 use hyper::StatusCode;
 
 use super::*;
@@ -55,7 +56,7 @@ async fn drain(facts: &Facts, enclosure: u32) -> DryRun {
 #[tokio::test(start_paused = true)]
 async fn a_drain_that_leaves_everything_as_safe_as_it_was_is_accepted() {
     let facts = facts(7, 40);
-    let DryRun { plan, shown } = drain(&facts, 2).await;
+    let DryRun { plan, shown, .. } = drain(&facts, 2).await;
     assert_eq!(plan.allowed(), Ok(()));
     let plan = shown;
     assert!(
@@ -138,7 +139,7 @@ async fn what_is_emptied_together_gets_nothing_of_each_other() {
     let facts = facts(8, 40);
     let both = [2, 5].map(|id| Subject::Enclosure(EnclosureId::new(id)));
     let change = Change::Drain(both.to_vec());
-    let DryRun { plan, shown } = dry_run(&facts, &change).await.unwrap();
+    let DryRun { plan, shown, .. } = dry_run(&facts, &change).await.unwrap();
     assert_eq!((plan.allowed(), shown.bytes), (Ok(()), 80 * SHARD));
     let goes_to = |id: u32| {
         let topology = &facts.view.topology;
@@ -256,5 +257,35 @@ fn a_refused_removal_advises_a_drain_only_if_there_is_none() {
             let reasons = removal_blockers(&facts, subject);
             assert!(reasons[0].contains(advice), "{reasons:?}");
         }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_drain_is_refused_if_it_would_discard_fragments_that_cannot_be_rebuilt() {
+    let bad = |stripe| LedgerRange::stripes(BlobId::new(1), stripe..=stripe);
+    for (ranges, enclosure, is_refused) in [
+        (vec![bad(0); 3], 2, true),
+        (vec![bad(0); 3], 4, false),
+        (vec![bad(0); 2], 2, false),
+        (vec![bad(0), bad(0), bad(1)], 2, false),
+        (vec![LedgerRange::Whole; 3], 2, false),
+    ] {
+        let mut facts = facts(7, 1);
+        let volume = facts.volumes[0].id;
+        let row = |(member, what)| LedgerRow {
+            volume,
+            member,
+            what,
+        };
+        facts.ledger = (0..).zip(ranges).map(row).collect();
+        facts.ledger_volumes = facts.volumes.clone();
+        let refusal = drain(&facts, enclosure).await.refusal();
+        let names_shard = refusal.map(|reason| reason.contains("in 1 shard:"));
+        assert_eq!(
+            names_shard,
+            is_refused.then_some(true),
+            "{:?}",
+            facts.ledger
+        );
     }
 }
