@@ -200,11 +200,17 @@ fn faulty_drives(findings: &mut Findings, drives: &[Drive], observations: &[Obse
 /// Reports what clients cannot read or write.
 fn data(findings: &mut Findings, status: &Status) {
     let advice = "see `enfilade status`; bring drives and enclosures back, or add some";
+    let salvage = "run `enfilade rebalance pause`, check cables and controllers, and bring absent \
+                   drives back; resume once `enfilade volume ledger` is empty";
     let volumes = [
-        (status.volumes.unreadable, "unreadable"),
-        (status.volumes.partly_unreadable, "partly unreadable"),
+        (status.volumes.unreadable, "unreadable", advice),
+        (
+            status.volumes.partly_unreadable,
+            "partly unreadable",
+            salvage,
+        ),
     ];
-    for (count, state) in volumes.into_iter().filter(|(count, _)| *count > 0) {
+    for (count, state, advice) in volumes.into_iter().filter(|(count, ..)| *count > 0) {
         let subject = counted(count, "volume is", "volumes are");
         findings.add(
             (Failure, "devices"),

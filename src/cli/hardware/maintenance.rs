@@ -16,7 +16,7 @@ pub struct DrainArgs {
     /// Cancels the drain. Shards that have already moved stay where they are.
     #[arg(long)]
     pub(crate) undo: bool,
-    /// Drains even if the remaining drives lack space or offer fewer failure domains.
+    /// Drains even without enough space or failure domains, or if unreadable objects may be lost.
     #[arg(long)]
     pub(crate) force: bool,
     #[command(flatten)]

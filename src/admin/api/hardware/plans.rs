@@ -138,7 +138,7 @@ impl DryRun {
     pub(super) fn refusal(&self) -> Option<String> {
         let discards = (self.unrepairable > 0).then(|| {
             format!(
-                "the drain may discard bad fragments that partly unreadable volumes need, in {}: \
+                "the drain may permanently lose unreadable objects that have fragments in {}: \
                  check cables and controllers, bring absent drives back, and wait until \
                  `enfilade volume ledger` is empty",
                 counted(self.unrepairable, "shard", "shards")
