@@ -24,8 +24,60 @@ groups:
         annotations:
           summary: "Prometheus has discovered no Enfilade process"
           description: >-
-            No other alert can fire. Check the service discovery URLs of the scrape configuration.
+            The cluster is down, or the service discovery URLs of the scrape configuration are
+            wrong. No other alert can fire.
           runbook_url: docs/operations/alerts.md#enfiladenotargets
+
+      # The next three rules start from `up`, which Prometheus writes for as long as an outage
+      # lasts. They recognize a cluster by the name of its job or by the labels of discovery.
+      - alert: EnfiladeNoProcess
+        expr: >-
+          count by (job) (up{job="enfilade", role!="nas"} or up{role=~"enclosure|up", cluster!=""})
+          unless on (job) up{role!="nas"} == 1
+        for: 30s
+        labels:
+          severity: critical
+        annotations:
+          summary: "no process of the cluster answers"
+          description: >-
+            The cluster is down, or Prometheus cannot reach it. Check power, the network and the
+            service on each enclosure.
+          runbook_url: docs/operations/alerts.md#enfiladenoprocess
+
+      - alert: EnfiladeNoGateway
+        # Any role may run a gateway. Only a process that serves S3 exports its connections.
+        expr: >-
+          count by (job) (up{job="enfilade", role!="nas"} or up{role=~"enclosure|up", cluster!=""})
+          unless on (job) (
+            enfilade_gateway_connections unless on (job, instance) enfilade_admin_ready == 0
+          )
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "no gateway is ready to serve S3"
+          description: >-
+            Every gateway is down or not ready. Start one, or request /health/ready from its admin
+            port for the cause.
+          runbook_url: docs/operations/alerts.md#enfiladenogateway
+
+      - alert: EnfiladeNoMetadataLeader
+        # A leader that has lost its quorum may still report that it leads, but is not ready.
+        expr: >-
+          count by (job) (up{job="enfilade", role!="nas"} or up{role=~"enclosure|up", cluster!=""})
+          unless on (job) (
+            enfilade_cluster_group_leader{group="0"} == 1
+            unless on (job, instance) enfilade_admin_ready == 0
+          )
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "the root metadata group has no working leader"
+          description: >-
+            All requests need this group. Start the enclosures that hold its replicas until a
+            majority is running, and check the network between them.
+          runbook_url: docs/operations/alerts.md#enfiladenometadataleader
 
       - alert: EnfiladeJobFailing
         expr: >-
@@ -53,7 +105,22 @@ groups:
           runbook_url: docs/operations/alerts.md#enfiladeworkerunhealthy
 
       - alert: EnfiladeGroupWithoutLeader
-        expr: sum by (job, group) (enfilade_cluster_group_leader) < 1
+        # No replica leads; or one does, but no majority answers; or a partition's replicas are all
+        # down. The last case leaves no series, so the alert itself remembers the group. It needs a
+        # process that is down, because a restore can remove a group for good.
+        expr: >-
+          sum by (job, group) (enfilade_cluster_group_leader) < 1
+          or 2 * count by (job, group) (enfilade_cluster_group_leader)
+          <= max by (job, group) (enfilade_cluster_group_voters)
+          or (
+            count by (job, group) (
+              count_over_time(enfilade_cluster_group_leader[5m])
+              or count_over_time(ALERTS{alertname="EnfiladeGroupWithoutLeader"}[1h])
+            )
+            unless on (job, group) enfilade_cluster_group_leader
+            and on (job) up{role!~"nas|gateway"} == 0
+            and on (job) enfilade_cluster_group_leader{group="0"}
+          )
         for: 30s
         labels:
           severity: critical
@@ -479,6 +546,18 @@ groups:
             They are readable with reduced redundancy. `enfilade rebalance status` shows the repair,
             or what it is waiting for.
           runbook_url: docs/operations/alerts.md#enfiladevolumesdegraded
+
+      - alert: EnfiladeVolumesWeakened
+        expr: max by (job) (enfilade_admin_weakened_volumes) > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $value }} volumes survive fewer enclosure losses than they could"
+          description: >-
+            They have too many members in one failure domain, and are spread again when there is
+            room. Free space, replace the failed drive or add enclosures.
+          runbook_url: docs/operations/alerts.md#enfiladevolumesweakened
 
       - alert: EnfiladeVolumesAtRisk
         expr: max by (job) (enfilade_admin_volumes{health="at_risk"}) > 0

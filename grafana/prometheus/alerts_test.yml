@@ -620,8 +620,8 @@ tests:
             exp_annotations:
               summary: "Prometheus has discovered no Enfilade process"
               description: >-
-                No other alert can fire. Check the service discovery URLs of the scrape
-                configuration.
+                The cluster is down, or the service discovery URLs of the scrape configuration are
+                wrong. No other alert can fire.
               runbook_url: docs/operations/alerts.md#enfiladenotargets
       - eval_time: 6m
         alertname: EnfiladeNoTargets
@@ -1263,8 +1263,8 @@ tests:
             exp_annotations:
               summary: "Prometheus has discovered no Enfilade process"
               description: >-
-                No other alert can fire. Check the service discovery URLs of the scrape
-                configuration.
+                The cluster is down, or the service discovery URLs of the scrape configuration are
+                wrong. No other alert can fire.
               runbook_url: docs/operations/alerts.md#enfiladenotargets
 
   - name: a predicted failure names the bay and the serial number until the drive is removed
@@ -1402,4 +1402,368 @@ tests:
               runbook_url: docs/operations/alerts.md#enfiladedrivemediaerrors
       - eval_time: 75m
         alertname: EnfiladeDriveMediaErrors
+        exp_alerts: []
+
+  - name: the outage of a single process alarms for hours, although a NAS volume answers
+    interval: 1m
+    input_series:
+      - series: 'up{job="enfilade", instance="a", role="up", cluster="c"}'
+        values: "1x4 0x180 1x5"
+      - series: 'up{job="enfilade", instance="n", role="nas"}'
+        values: "1x190"
+      - series: 'enfilade_gateway_connections{job="enfilade", instance="a"}'
+        values: "0x4 stale _x180 0x5"
+      - series: 'enfilade_cluster_group_leader{job="enfilade", instance="a", group="0"}'
+        values: "1x4 stale _x180 1x5"
+    promql_expr_test:
+      - expr: &critical count by (job, alertname) (ALERTS{severity="critical", alertstate="firing"})
+        eval_time: 4m
+        exp_samples: []
+      - expr: *critical
+        eval_time: 6m
+        exp_samples:
+          - {labels: '{job="enfilade", alertname="EnfiladeNoProcess"}', value: 1}
+          - {labels: '{job="enfilade", alertname="EnfiladeNoGateway"}', value: 1}
+          - {labels: '{job="enfilade", alertname="EnfiladeNoMetadataLeader"}', value: 1}
+      - expr: *critical
+        eval_time: 3h
+        exp_samples:
+          - {labels: '{job="enfilade", alertname="EnfiladeNoProcess"}', value: 1}
+          - {labels: '{job="enfilade", alertname="EnfiladeNoGateway"}', value: 1}
+          - {labels: '{job="enfilade", alertname="EnfiladeNoMetadataLeader"}', value: 1}
+      - expr: *critical
+        eval_time: 187m
+        exp_samples: []
+    alert_rule_test:
+      - eval_time: 6m
+        alertname: EnfiladeNoProcess
+        exp_alerts:
+          - exp_labels: {severity: critical, job: enfilade}
+            exp_annotations:
+              summary: "no process of the cluster answers"
+              description: >-
+                The cluster is down, or Prometheus cannot reach it. Check power, the network and the
+                service on each enclosure.
+              runbook_url: docs/operations/alerts.md#enfiladenoprocess
+      - eval_time: 6m
+        alertname: EnfiladeNoGateway
+        exp_alerts:
+          - exp_labels: {severity: critical, job: enfilade}
+            exp_annotations:
+              summary: "no gateway is ready to serve S3"
+              description: >-
+                Every gateway is down or not ready. Start one, or request /health/ready from its
+                admin port for the cause.
+              runbook_url: docs/operations/alerts.md#enfiladenogateway
+      - eval_time: 6m
+        alertname: EnfiladeNoMetadataLeader
+        exp_alerts:
+          - exp_labels: {severity: critical, job: enfilade}
+            exp_annotations:
+              summary: "the root metadata group has no working leader"
+              description: >-
+                All requests need this group. Start the enclosures that hold its replicas until a
+                majority is running, and check the network between them.
+              runbook_url: docs/operations/alerts.md#enfiladenometadataleader
+
+  - name: static targets that have never answered alarm
+    interval: 1m
+    input_series:
+      - series: 'up{job="enfilade", instance="a"}'
+        values: "0x5"
+      - series: 'up{job="enfilade", instance="b"}'
+        values: "0x5"
+    promql_expr_test:
+      - expr: *critical
+        eval_time: 2m
+        exp_samples:
+          - {labels: '{job="enfilade", alertname="EnfiladeNoProcess"}', value: 1}
+          - {labels: '{job="enfilade", alertname="EnfiladeNoGateway"}', value: 1}
+          - {labels: '{job="enfilade", alertname="EnfiladeNoMetadataLeader"}', value: 1}
+
+  - name: targets that vanish alarm for hours
+    interval: 1m
+    input_series:
+      - series: 'up{job="enfilade", instance="a", role="enclosure", cluster="c"}'
+        values: "1x4 stale"
+      - series: 'enfilade_gateway_connections{job="enfilade", instance="a"}'
+        values: "0x4 stale"
+      - series: 'enfilade_cluster_group_leader{job="enfilade", instance="a", group="0"}'
+        values: "1x4 stale"
+    promql_expr_test:
+      - expr: *critical
+        eval_time: 4m
+        exp_samples: []
+      - expr: *critical
+        eval_time: 8m
+        exp_samples:
+          - {labels: '{job="enfilade", alertname="EnfiladeNoTargets"}', value: 1}
+      - expr: *critical
+        eval_time: 3h
+        exp_samples:
+          - {labels: '{job="enfilade", alertname="EnfiladeNoTargets"}', value: 1}
+
+  - name: the last gateway alarms also after discovery has dropped it
+    interval: 1m
+    input_series:
+      - series: 'up{job="enfilade", instance="a", role="enclosure", cluster="c"}'
+        values: "1x180"
+      - series: 'enfilade_cluster_group_leader{job="enfilade", instance="a", group="0"}'
+        values: "1x180"
+      - series: 'up{job="enfilade", instance="g", role="gateway", cluster="c"}'
+        values: "1x4 0x14 stale"
+      - series: 'enfilade_gateway_connections{job="enfilade", instance="g"}'
+        values: "0x4 stale"
+      - series: 'up{job="enfilade", instance="h", role="gateway", cluster="c"}'
+        values: "1 stale"
+      - series: 'enfilade_gateway_connections{job="enfilade", instance="h"}'
+        values: "0 stale"
+    promql_expr_test:
+      - expr: *critical
+        eval_time: 4m
+        exp_samples: []
+      - expr: *critical
+        eval_time: 6m
+        exp_samples:
+          - {labels: '{job="enfilade", alertname="EnfiladeNoGateway"}', value: 1}
+      - expr: *critical
+        eval_time: 3h
+        exp_samples:
+          - {labels: '{job="enfilade", alertname="EnfiladeNoGateway"}', value: 1}
+
+  - name: a gateway that is cut off from the cluster does not count
+    interval: 1m
+    input_series:
+      - series: 'up{job="enfilade", instance="a", role="enclosure", cluster="c"}'
+        values: "1x9"
+      - series: 'enfilade_cluster_group_leader{job="enfilade", instance="a", group="0"}'
+        values: "1x9"
+      - series: 'enfilade_admin_ready{job="enfilade", instance="a"}'
+        values: "1x9"
+      - series: 'up{job="enfilade", instance="g", role="gateway", cluster="c"}'
+        values: "1x9"
+      - series: 'enfilade_gateway_connections{job="enfilade", instance="g"}'
+        values: "0x9"
+      - series: 'enfilade_admin_ready{job="enfilade", instance="g"}'
+        values: "1x4 0x4"
+    promql_expr_test:
+      - expr: *critical
+        eval_time: 4m
+        exp_samples: []
+      - expr: *critical
+        eval_time: 6m
+        exp_samples:
+          - {labels: '{job="enfilade", alertname="EnfiladeNoGateway"}', value: 1}
+
+  - name: all metadata processes are down from the start, while a gateway answers
+    interval: 1m
+    input_series:
+      - series: 'up{job="enfilade", instance="a", role="enclosure", cluster="c"}'
+        values: "0x180"
+      - series: 'up{job="enfilade", instance="g", role="gateway", cluster="c"}'
+        values: "1x180"
+      - series: 'enfilade_gateway_connections{job="enfilade", instance="g"}'
+        values: "0x180"
+      - series: 'enfilade_admin_ready{job="enfilade", instance="g"}'
+        values: "0x180"
+    promql_expr_test:
+      - expr: *critical
+        eval_time: 2m
+        exp_samples:
+          - {labels: '{job="enfilade", alertname="EnfiladeNoGateway"}', value: 1}
+          - {labels: '{job="enfilade", alertname="EnfiladeNoMetadataLeader"}', value: 1}
+      - expr: *critical
+        eval_time: 3h
+        exp_samples:
+          - {labels: '{job="enfilade", alertname="EnfiladeNoGateway"}', value: 1}
+          - {labels: '{job="enfilade", alertname="EnfiladeNoMetadataLeader"}', value: 1}
+
+  - name: a root leader that is cut off from its followers does not count
+    interval: 1m
+    input_series:
+      - series: 'up{job="enfilade", instance="a", role="enclosure", cluster="c"}'
+        values: "1x9"
+      - series: 'enfilade_gateway_connections{job="enfilade", instance="a"}'
+        values: "0x9"
+      - series: 'enfilade_cluster_group_leader{job="enfilade", instance="a", group="0"}'
+        values: "1x9"
+      - series: 'enfilade_cluster_group_voters{job="enfilade", instance="a", group="0"}'
+        values: "3x9"
+      - series: 'enfilade_admin_ready{job="enfilade", instance="a"}'
+        values: "1x4 0x4"
+      - series: 'enfilade_cluster_group_leader{job="enfilade", instance="b", group="0"}'
+        values: "0x9"
+      - series: 'enfilade_cluster_group_leader{job="enfilade", instance="c", group="0"}'
+        values: "0x9"
+    promql_expr_test:
+      - expr: *critical
+        eval_time: 4m
+        exp_samples: []
+      - expr: *critical
+        eval_time: 6m
+        exp_samples:
+          - {labels: '{job="enfilade", alertname="EnfiladeNoGateway"}', value: 1}
+          - {labels: '{job="enfilade", alertname="EnfiladeNoMetadataLeader"}', value: 1}
+
+  - name: the leader of a partition does not count once its majority is down
+    interval: 1m
+    input_series:
+      - series: 'up{job="enfilade", instance="a", role="enclosure", cluster="c"}'
+        values: "1x9"
+      - series: 'enfilade_gateway_connections{job="enfilade", instance="a"}'
+        values: "0x9"
+      - series: 'enfilade_cluster_group_leader{job="enfilade", instance="a", group="0"}'
+        values: "1x9"
+      - series: 'enfilade_cluster_group_leader{job="enfilade", instance="a", group="7"}'
+        values: "1x9"
+      - series: 'enfilade_cluster_group_voters{job="enfilade", instance="a", group="7"}'
+        values: "3x9"
+      - series: 'enfilade_cluster_group_leader{job="enfilade", instance="b", group="7"}'
+        values: "0 stale"
+      - series: 'enfilade_cluster_group_leader{job="enfilade", instance="c", group="7"}'
+        values: "0x4 stale"
+    promql_expr_test:
+      - expr: *critical
+        eval_time: 4m
+        exp_samples: []
+      - expr: *critical
+        eval_time: 6m
+        exp_samples:
+          - {labels: '{job="enfilade", alertname="EnfiladeGroupWithoutLeader"}', value: 1}
+
+  - name: a partition whose replicas are all down alarms until one leads again
+    interval: 1m
+    input_series:
+      - series: 'up{job="enfilade", instance="a", role="enclosure", cluster="c"}'
+        values: "1x190"
+      - series: 'enfilade_gateway_connections{job="enfilade", instance="a"}'
+        values: "0x190"
+      - series: 'enfilade_cluster_group_leader{job="enfilade", instance="a", group="0"}'
+        values: "1x190"
+      - series: 'up{job="enfilade", instance="b", role="enclosure", cluster="c"}'
+        values: "1x4 0x180 1x5"
+      - series: 'enfilade_cluster_group_leader{job="enfilade", instance="b", group="7"}'
+        values: "1x4 stale _x180 1x5"
+      - series: 'up{job="enfilade", instance="c", role="enclosure", cluster="c"}'
+        values: "0x190"
+    promql_expr_test:
+      - expr: *critical
+        eval_time: 4m
+        exp_samples: []
+      - expr: *critical
+        eval_time: 6m
+        exp_samples:
+          - {labels: '{job="enfilade", alertname="EnfiladeGroupWithoutLeader"}', value: 1}
+      - expr: *critical
+        eval_time: 3h
+        exp_samples:
+          - {labels: '{job="enfilade", alertname="EnfiladeGroupWithoutLeader"}', value: 1}
+      - expr: *critical
+        eval_time: 187m
+        exp_samples: []
+
+  - name: a partition that a restore has removed does not alarm
+    interval: 1m
+    input_series:
+      - series: 'up{job="enfilade", instance="a", role="enclosure", cluster="c"}'
+        values: "1x9"
+      - series: 'enfilade_gateway_connections{job="enfilade", instance="a"}'
+        values: "0x9"
+      - series: 'enfilade_cluster_group_leader{job="enfilade", instance="a", group="0"}'
+        values: "1x9"
+      - series: 'enfilade_cluster_group_leader{job="enfilade", instance="a", group="7"}'
+        values: "1x4 stale"
+    promql_expr_test:
+      - expr: *critical
+        eval_time: 7m
+        exp_samples: []
+
+  - name: each job is a cluster of its own, and the jobs of other programs are none
+    interval: 1m
+    input_series:
+      - series: 'up{job="enfilade", instance="a", role="enclosure", cluster="c"}'
+        values: "1x5"
+      - series: 'enfilade_gateway_connections{job="enfilade", instance="a"}'
+        values: "0x5"
+      - series: 'enfilade_cluster_group_leader{job="enfilade", instance="a", group="0"}'
+        values: "1x5"
+      - series: 'up{job="west", instance="b", role="enclosure", cluster="c"}'
+        values: "0x5"
+      - series: 'up{job="east", instance="c", role="up", cluster="c"}'
+        values: "1x5"
+      - series: 'enfilade_gateway_connections{job="east", instance="c"}'
+        values: "0x5"
+      - series: 'enfilade_cluster_group_leader{job="east", instance="c", group="0"}'
+        values: "1x5"
+      - series: 'up{job="mail", instance="d", role="gateway", cluster="c"}'
+        values: "0x5"
+    promql_expr_test:
+      - expr: *critical
+        eval_time: 2m
+        exp_samples:
+          - {labels: '{job="west", alertname="EnfiladeNoProcess"}', value: 1}
+          - {labels: '{job="west", alertname="EnfiladeNoGateway"}', value: 1}
+          - {labels: '{job="west", alertname="EnfiladeNoMetadataLeader"}', value: 1}
+
+  - name: a rolling restart with elections raises nothing critical
+    interval: 15s
+    input_series:
+      - series: 'up{job="enfilade", instance="a", role="enclosure", cluster="c"}'
+        values: "1x3 0x3 1x24"
+      - series: 'enfilade_gateway_connections{job="enfilade", instance="a"}'
+        values: "0x3 stale _x3 0x24"
+      - series: 'enfilade_admin_ready{job="enfilade", instance="a"}'
+        values: "1x3 stale _x3 0 1x23"
+      - series: 'enfilade_cluster_group_leader{job="enfilade", instance="a", group="0"}'
+        values: "1x3 stale _x3 0x12 1x11"
+      - series: 'enfilade_cluster_group_voters{job="enfilade", instance="a", group="0"}'
+        values: "3x3 stale _x16 3x11"
+      - series: 'up{job="enfilade", instance="b", role="enclosure", cluster="c"}'
+        values: "1x11 0x3 1x16"
+      - series: 'enfilade_gateway_connections{job="enfilade", instance="b"}'
+        values: "0x11 stale _x3 0x16"
+      - series: 'enfilade_admin_ready{job="enfilade", instance="b"}'
+        values: "1x3 0 1x6 stale _x3 0 1x15"
+      - series: 'enfilade_cluster_group_leader{job="enfilade", instance="b", group="0"}'
+        values: "0x4 1x6 stale _x3 0x16"
+      - series: 'enfilade_cluster_group_voters{job="enfilade", instance="b", group="0"}'
+        values: "_x5 3x6 stale"
+      - series: 'up{job="enfilade", instance="c", role="enclosure", cluster="c"}'
+        values: "1x19 0x3 1x8"
+      - series: 'enfilade_gateway_connections{job="enfilade", instance="c"}'
+        values: "0x19 stale _x3 0x8"
+      - series: 'enfilade_admin_ready{job="enfilade", instance="c"}'
+        values: "1x3 0 1x14 stale _x3 0 1x7"
+      - series: 'enfilade_cluster_group_leader{job="enfilade", instance="c", group="0"}'
+        values: "0x12 1x6 stale _x3 0x8"
+      - series: 'enfilade_cluster_group_voters{job="enfilade", instance="c", group="0"}'
+        values: "_x13 3x6 stale"
+    promql_expr_test:
+      - expr: count_over_time(ALERTS{severity="critical", alertstate="firing"}[8m])
+        eval_time: 8m
+        exp_samples: []
+
+  - name: weakened volumes alarm once until they are spread again
+    interval: 1m
+    input_series:
+      - series: 'enfilade_admin_weakened_volumes{job="enfilade", instance="a"}'
+        values: "0 3 3 3 0"
+      - series: 'enfilade_admin_weakened_volumes{job="enfilade", instance="b"}'
+        values: "0 3 3 3 0"
+    alert_rule_test:
+      - eval_time: 90s
+        alertname: EnfiladeVolumesWeakened
+        exp_alerts: []
+      - eval_time: 2m
+        alertname: EnfiladeVolumesWeakened
+        exp_alerts:
+          - exp_labels: {severity: warning, job: enfilade}
+            exp_annotations:
+              summary: "3 volumes survive fewer enclosure losses than they could"
+              description: >-
+                They have too many members in one failure domain, and are spread again when there is
+                room. Free space, replace the failed drive or add enclosures.
+              runbook_url: docs/operations/alerts.md#enfiladevolumesweakened
+      - eval_time: 4m
+        alertname: EnfiladeVolumesWeakened
         exp_alerts: []
