@@ -1,23 +1,27 @@
-# `make up` runs a cluster in the foreground; `make test` runs every Rust test. Both first install
-# missing prerequisites (scripts/setup.sh). Everything uses the release profile, so that RocksDB
-# compiles only once.
+# `make up` runs a cluster in the foreground; `make test` and `make test-slow` together run every
+# Rust test. Each first installs missing prerequisites (scripts/setup.sh). They share their compiled
+# dependencies: the release profile with .cargo/quick.toml, which optimises less to build sooner.
+# `make dist` and `make bench` optimise everything.
 
 SHELL := /bin/bash
 # A toolchain that set-up has just installed is not on the caller's PATH yet.
 export PATH := $(or $(CARGO_HOME),$(HOME)/.cargo)/bin:$(PATH)
-CARGO_FLAGS := --release --locked
+CARGO_FLAGS := --release --locked --config .cargo/quick.toml
 TEST_FLAGS := $(CARGO_FLAGS) --config .cargo/test.toml --workspace --no-fail-fast
 TEST = scripts/test.sh $(if $(ARGS),,--all) $(TEST_FLAGS) $(ARGS)
 
 SIM := scripts/build.sh run $(CARGO_FLAGS) --config .cargo/sim.toml -p chaos-sim --
 SEEDS := 100
 
-.PHONY: up dist test test-arm test-clients test-dist test-hardware sim sim-bugs soak bench check setup
+.PHONY: build up dist test test-slow test-arm test-clients test-dist test-hardware
+.PHONY: sim sim-bugs soak bench lint check setup
 .DEFAULT_GOAL := up
 
-# ARGS go to `enfilade up`: make up ARGS="--processes --s3 0.0.0.0:9000"
-up: setup
+build: setup
 	scripts/build.sh build $(CARGO_FLAGS)
+
+# ARGS go to `enfilade up`: make up ARGS="--processes --s3 0.0.0.0:9000"
+up: build
 	@exec "$${CARGO_TARGET_DIR:-target}/release/enfilade" up $(ARGS)
 
 # Writes a .deb and a tarball to dist/. For a DPU: make dist TARGET=aarch64-unknown-linux-gnu
@@ -30,8 +34,7 @@ test: setup
 
 # Installs real S3 clients and Vault outside the checkout, and tests them against `enfilade up`.
 # ARGS go to pytest: make test-clients ARGS="-k parquet"
-test-clients: setup
-	scripts/build.sh build $(CARGO_FLAGS)
+test-clients: build
 	scripts/test-clients.sh "$${CARGO_TARGET_DIR:-target}/release/enfilade" $(ARGS)
 
 # Tests the output of `make dist`, and `cargo install` of the last commit, which compiles RocksDB
@@ -91,6 +94,10 @@ soak: setup
 # To use a finished binary: make bench ENFILADE=PATH
 bench: setup
 	scripts/bench.sh $(ARGS)
+
+# The format check, the script lints and clippy, as the gate runs them.
+lint:
+	@.ci/run --lint
 
 # Everything that the gate checks.
 check:

@@ -34,6 +34,8 @@ fn build(folder: &Path) -> anyhow::Result<()> {
             "build",
             "--release",
             "--locked",
+            "--config",
+            ".cargo/quick.toml",
             "-p",
             "enfilade",
             "--target-dir",
