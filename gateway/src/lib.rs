@@ -11,6 +11,7 @@ mod tasks;
 
 #[cfg(any(test, feature = "test-util"))]
 pub use front::fuzz;
+pub use front::request::IgnoredHeader;
 pub use front::s3::{BodyTimes, S3Settings};
 pub use front::service::{Gateway, GatewayError, GatewaySettings};
 pub use front::{access, proxy, search, select, throttle};

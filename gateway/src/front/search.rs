@@ -129,7 +129,8 @@ fn first_query(
     bucket: BucketId,
     limit: u32,
 ) -> S3Result<SearchQuery> {
-    let from = match (&request.after, &request.key) {
+    let after = request.after.as_ref().filter(|token| !token.is_empty());
+    let from = match (after, &request.key) {
         (Some(token), _) => token::open(backend, bucket, token)?,
         (None, Some(key)) => ObjectKey::new(bucket, key).row_prefix(),
         (None, None) => RowPrefix::default(),

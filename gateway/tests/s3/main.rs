@@ -8,6 +8,7 @@ mod compression;
 mod conditions;
 mod configurations;
 mod copies;
+mod dialects;
 mod digests;
 mod encryption;
 mod extraction;

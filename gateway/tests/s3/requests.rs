@@ -236,7 +236,7 @@ async fn a_response_before_the_end_of_the_body_announces_that_the_connection_clo
         stream.write_all(&[head, body].concat()).await.unwrap();
         let head = response_head(&mut stream).await;
         assert_eq!(&head[9..12], status, "{head}");
-        assert!(head.contains("\r\nconnection: close\r\n"), "{head}");
+        assert!(head.contains("\r\nConnection: close\r\n"), "{head}");
     }
 }
 
@@ -286,7 +286,7 @@ async fn a_complete_body_that_is_refused_or_ignored_leaves_the_connection_open()
         stream.write_all(&[head, body].concat()).await.unwrap();
         let head = response_head(&mut stream).await;
         assert_eq!(&head[9..12], status, "{head}");
-        assert!(!head.contains("connection: close"), "{head}");
+        assert!(!head.contains("Connection: close"), "{head}");
     }
 }
 

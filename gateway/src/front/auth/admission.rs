@@ -128,7 +128,7 @@ impl RequestContext {
             fields.extend(http_headers.get(&name).map(|value| (name, value.clone())));
         }
         let extras = Extras {
-            headers: headers::filter(&fields, &POST_OBJECT)?,
+            headers: headers::filter(&fields, &POST_OBJECT, &backend.ignored_headers.load())?,
             ..Extras::default()
         };
         let signed = match (caller, signature_version) {

@@ -11,6 +11,7 @@ use time::{OffsetDateTime, PrimitiveDateTime, UtcOffset};
 use crate::front::auth::payload::{CONTENT_SHA256, UNSIGNED};
 use crate::front::auth::signing_key::signing_key;
 use crate::front::auth::{Keys, Payload, Signed, denied, mismatch};
+use crate::front::request::uri::ValueOrder;
 use crate::front::request::{Head, date, uri};
 use crate::front::s3::errors;
 
@@ -191,23 +192,26 @@ impl Signature<'_> {
     fn verify(&self, keys: Keys<'_>, head: &Head, payloads: &[&str]) -> S3Result<(Signed, Signer)> {
         let (signed, signer) = self.signer(keys)?;
         let names = self.header_names(head)?;
-        let query = head.query.iter().filter(|(name, _)| name != SIGNATURE);
-        let (query, list) = (uri::encode_query(query), names.join(";"));
-        let matches = |path: &str, spaces: Spaces, payload: &str| {
+        let list = names.join(";");
+        let matches = |path: &str, query: &str, spaces: Spaces, payload: &str| {
             let hash = Sha256::new()
                 .chain_update(format!("{}\n{path}\n{query}\n", head.method))
                 .chain_update(canonical_headers(head, &names, spaces))
                 .chain_update(format!("\n{list}\n{payload}"));
             signer.verifies("", &hex::encode(hash.finalize()), self.value)
         };
-        // Clients that leave reserved characters in the path unescaped sign them unescaped.
-        for path in [&uri::encode_path(&head.path), &head.raw_path] {
-            for spaces in [Spaces::Ascii, Spaces::Unicode] {
-                if payloads
-                    .iter()
-                    .any(|payload| matches(path, spaces, payload))
-                {
-                    return Ok((signed, signer));
+        for order in [ValueOrder::Sorted, ValueOrder::AsSent] {
+            let pairs = head.query.iter().filter(|(name, _)| name != SIGNATURE);
+            let query = uri::encode_query(pairs, order);
+            // Clients that leave reserved characters in the path unescaped sign them unescaped.
+            for path in [&uri::encode_path(&head.path), &head.raw_path] {
+                for spaces in [Spaces::Ascii, Spaces::Unicode] {
+                    if payloads
+                        .iter()
+                        .any(|payload| matches(path, &query, spaces, payload))
+                    {
+                        return Ok((signed, signer));
+                    }
                 }
             }
         }

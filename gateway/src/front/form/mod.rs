@@ -26,7 +26,7 @@ use crate::front::access::{KEY_LEN_MAX, bounded};
 use crate::front::auth;
 use crate::front::request::{Head, RequestContext};
 use crate::front::s3::backend::checked_key;
-use crate::front::s3::{Backend, errors, object, tagging};
+use crate::front::s3::{Backend, POST_OBJECT, errors, object, tagging};
 use crate::front::service::Client;
 use crate::store::text::tags;
 
@@ -60,6 +60,7 @@ pub(crate) async fn serve(
     client: Client,
     call: Option<Call>,
 ) -> S3Result<HttpResponse> {
+    POST_OBJECT.check_intended(&head)?;
     let clock = &backend.env.clock;
     let form = tokio::select! {
         form = Form::read(head.header("content-type").unwrap_or_default(), body) => form?,
@@ -113,7 +114,7 @@ pub(crate) async fn serve(
     let file = Some(within(form.file, lengths));
     let stored = object::store(backend, &context, &bucket, key, Some(metadata), file, None);
     let stored = stored.instrument(context.span.clone()).await?;
-    response::success(&head, client.secure, &fields, stored)
+    response::success(&head, &fields, stored)
 }
 
 /// Substitutes the name of the file, and sets `bucket` to the bucket of the URL.

@@ -12,7 +12,6 @@ use crate::front::s3::errors;
 /// Builds the response. `fields` includes `bucket` and `key`.
 pub(super) fn success(
     head: &Head,
-    is_secure: bool,
     fields: &Fields,
     stored: S3Response<PutObjectOutput>,
 ) -> S3Result<HttpResponse> {
@@ -21,13 +20,7 @@ pub(super) fn success(
     let etag = output.e_tag.as_ref().map_or("", |etag| etag.value());
     let etag = format!("\"{etag}\"");
     let object = [field("bucket"), field("key"), &etag];
-    let mut location = format!(
-        "{}://{}{}/{}",
-        if is_secure { "https" } else { "http" },
-        head.header("host").unwrap_or_default(),
-        head.raw_path.trim_end_matches('/'),
-        uri::encode_path(field("key")),
-    );
+    let mut location = head.url_of(field("key"));
     let mut response = HttpResponse::new(s3s::Body::empty());
     *response.headers_mut() = stored.headers;
     let targets = ["success_action_redirect", "redirect"];

@@ -137,7 +137,8 @@ pub fn signature(input: &[u8]) -> bool {
     let Ok((signed, payload)) = auth::verify(&head, NOW, &resolve) else {
         return false;
     };
-    let normalized = Operation::of(&head).and_then(|operation| head.normalize(operation, &payload));
+    let normalized =
+        Operation::of(&head).and_then(|operation| head.normalize(operation, &payload, &[]));
     normalized.is_ok() && decode(payload, body, usize::MAX).is_some() && signed.is_some()
 }
 

@@ -5,8 +5,8 @@ use http::{HeaderMap, HeaderName, HeaderValue};
 use s3s::{S3ErrorCode, S3Result};
 
 use crate::front::auth::is_presigned_v2;
-use crate::front::request::{Flag, Head, Operation};
-use crate::front::s3::{checksum, errors};
+use crate::front::request::{Flag, Head, IgnoredHeader, Operation, minio};
+use crate::front::s3::{OPERATIONS, checksum, errors};
 use crate::store::text::attributes::ALGORITHMS;
 
 /// The most bytes of header names and values, as in S3. Credentials are not counted.
@@ -105,7 +105,7 @@ const DEFAULTS: [(&str, &str); 4] = [
 
 /// Headers that ask nothing of an operation that does not honor them: with the listed values, or
 /// with any value if none is listed.
-const IGNORED: [(&str, &[&str]); 20] = [
+const IGNORED: [(&str, &[&str]); 21] = [
     (
         "x-amz-acl",
         &["private", "bucket-owner-read", "bucket-owner-full-control"],
@@ -118,6 +118,8 @@ const IGNORED: [(&str, &[&str]); 20] = [
     ("x-amz-cf-id", &[]),
     ("x-amz-date", &[]),
     ("x-amz-id-2", &[]),
+    // No object has annotations, so there are none to copy or to exclude.
+    ("x-amz-object-annotation-directive", &["COPY", "EXCLUDE"]),
     ("x-amz-object-ownership", &["BucketOwnerEnforced"]),
     ("x-amz-optional-object-attributes", &[]),
     ("x-amz-request-id", &[]),
@@ -225,7 +227,11 @@ pub(super) fn overrides(head: &Head, operation: &Operation) -> S3Result<HeaderMa
 ///
 /// # Errors
 /// When the headers are too large, or one asks for something that the operation would not do.
-pub(crate) fn filter(headers: &HeaderMap, operation: &Operation) -> S3Result<HeaderMap> {
+pub(crate) fn filter(
+    headers: &HeaderMap,
+    operation: &Operation,
+    ignored: &[IgnoredHeader],
+) -> S3Result<HeaderMap> {
     let is_credential = |name| ["authorization", "x-amz-security-token"].contains(&name);
     let counted = headers.iter().filter(|it| !is_credential(it.0.as_str()));
     let len: usize = counted
@@ -236,11 +242,15 @@ pub(crate) fn filter(headers: &HeaderMap, operation: &Operation) -> S3Result<Hea
     }
     let mut kept = HeaderMap::with_capacity(headers.keys_len());
     for name in headers.keys() {
+        if ignored.iter().any(|header| header.matches(name)) {
+            continue;
+        }
         let value = joined(headers, name);
         if is_kept(name.as_str(), value.as_bytes(), operation)? {
             kept.insert(name, value);
         }
     }
+    minio::check(&kept, operation)?;
     Ok(kept)
 }
 
@@ -255,7 +265,14 @@ fn joined(headers: &HeaderMap, name: &HeaderName) -> HeaderValue {
 }
 
 fn is_kept(name: &str, value: &[u8], operation: &Operation) -> S3Result<bool> {
-    let refused = || Err(errors::not_implemented(format!("the header {name}")));
+    let refused = || {
+        let advice = match name.parse::<IgnoredHeader>() {
+            Ok(_) => "Remove it, or ask the operator to add it to the gateway's ignored headers",
+            Err(_) => "Remove it",
+        };
+        let what = format!("the header {name}");
+        Err(errors::unsupported(operation.name, &what, advice))
+    };
     if !name.starts_with("x-amz-") {
         if operation.is_read() {
             return Ok(!value.is_empty());
@@ -316,6 +333,14 @@ fn is_ignored(name: &str, value: &[u8]) -> bool {
     let is_value = |listed: &&str| value.eq_ignore_ascii_case(listed.as_bytes());
     let row = IGNORED.iter().find(|row| row.0 == name);
     row.is_some_and(|(_, values)| values.is_empty() || values.iter().any(is_value))
+}
+
+/// Whether authentication or some operation acts on an `x-amz-*` header.
+pub(super) fn is_implemented(name: &str) -> bool {
+    is_parsed(name)
+        || UNPARSED.contains(&name)
+        || SIGNING.contains(&name)
+        || OPERATIONS.iter().any(|row| row.honors(name))
 }
 
 fn is_parsed(name: &str) -> bool {

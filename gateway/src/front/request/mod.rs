@@ -10,7 +10,11 @@ mod context;
 pub(crate) mod date;
 pub(crate) mod headers;
 mod host;
+mod ignored;
+mod minio;
 mod operation;
+#[cfg(test)]
+mod tests;
 pub(crate) mod uri;
 pub(crate) mod xml;
 
@@ -33,6 +37,7 @@ use crate::store::qos::Pass;
 
 pub(crate) use context::RequestContext;
 pub(crate) use host::Hosts;
+pub use ignored::IgnoredHeader;
 pub(crate) use operation::{BodyKind, Flag, Operation, Selector};
 
 /// The kind of resource that the path of a request names.
@@ -52,6 +57,8 @@ pub(crate) struct Head {
     pub(crate) path: String,
     /// The bucket that the host names, in a virtual-hosted request.
     host_bucket: Option<String>,
+    /// Whether the client uses TLS, to the gateway or to a trusted proxy.
+    secure: bool,
     /// The bucket and key that the host and the path name.
     s3_path: S3Path,
     pub(crate) target: Target,
@@ -81,6 +88,8 @@ pub(crate) struct Extras {
     pub(crate) parameters: Vec<(String, String)>,
     /// The buffered body: normalized XML, or a policy as it was sent.
     pub(crate) body: Bytes,
+    /// The URL of the object, for an operation with [`Flag::ReturnsUrl`].
+    pub(crate) url: Option<String>,
     /// Paces the request's object data.
     pub(crate) pass: Pass,
 }
@@ -127,6 +136,7 @@ impl Head {
             raw_path: uri.path().to_owned(),
             path,
             host_bucket,
+            secure: client.secure,
             s3_path,
             target,
             query: uri::decode_query(uri.query().unwrap_or_default()),
@@ -195,6 +205,19 @@ impl Head {
         }
     }
 
+    /// The URL of a key in the request's bucket, with the client's scheme, host and addressing
+    /// style. Only a path if the request names no host, as HTTP/1.0 allows.
+    pub(crate) fn url_of(&self, key: &str) -> String {
+        let scheme = if self.secure { "https" } else { "http" };
+        let host = self.header("host").filter(|host| !host.is_empty());
+        let origin = host.map_or_else(String::new, |host| format!("{scheme}://{host}"));
+        let key = uri::encode_key(key);
+        match self.bucket().filter(|_| self.host_bucket.is_none()) {
+            Some(bucket) => format!("{origin}/{bucket}/{key}"),
+            None => format!("{origin}/{key}"),
+        }
+    }
+
     /// Builds the request for s3s from an authenticated one.
     ///
     /// # Errors
@@ -203,17 +226,19 @@ impl Head {
         &mut self,
         operation: &Operation,
         payload: &Payload,
+        ignored: &[IgnoredHeader],
     ) -> S3Result<(Request<()>, Extras)> {
         let parameters = operation.parameters(self)?;
-        let query = uri::encode_query(parameters.iter());
+        let query = uri::encode_query(parameters.iter(), uri::ValueOrder::Sorted);
         let target = Uri::try_from(format!("{}?{query}", self.path_style()));
         let overrides = headers::overrides(self, operation)?;
         headers::hoist(self)?;
-        let headers = headers::filter(&self.headers, operation)?;
+        let headers = headers::filter(&self.headers, operation, ignored)?;
         let mut request = Request::new(());
         *request.uri_mut() = target.map_err(|_| invalid_uri())?;
         *request.method_mut() = self.method.clone();
         *request.headers_mut() = headers::for_s3s(&headers);
+        let linked_key = self.key().filter(|_| operation.has(Flag::ReturnsUrl));
         let extras = Extras {
             headers,
             overrides,
@@ -221,6 +246,7 @@ impl Head {
             sha256: payload.sha256(),
             parameters,
             body: Bytes::new(),
+            url: linked_key.map(|key| self.url_of(key)),
             pass: Pass::default(),
         };
         Ok((request, extras))

@@ -1,9 +1,10 @@
 //! Selects the operation of a request and decides what happens to each query parameter.
 //!
-//! S3 selects operations by subresources: parameters without a value. An unknown one on a write is
-//! refused, because `DELETE /bucket?something-new` would otherwise delete the bucket.
+//! S3 selects operations by subresources: parameters without a value. An unknown one is refused,
+//! because `DELETE /bucket?something-new` would otherwise delete the bucket, and a GET list it.
 
-use s3s::S3Result;
+use http::header::AUTHORIZATION;
+use s3s::{S3Error, S3Result};
 
 use crate::front::auth::Action;
 use crate::front::request::{Head, Target};
@@ -11,19 +12,24 @@ use crate::front::s3::{OPERATIONS, errors};
 
 const COPY_SOURCE: &str = "x-amz-copy-source";
 
+/// Parameters that select an operation on the service other than ListBuckets.
+const OF_SERVICE: [&str; 2] = ["events", "max-directory-buckets"];
+
 /// Subresources of buckets that some operation does not implement.
-const OF_BUCKETS: [&str; 28] = [
+const OF_BUCKETS: [&str; 34] = [
     "abac",
     "accelerate",
     "acl",
     "analytics",
     "cors",
+    "default-storage-class",
     "encryption",
     "events",
     "intelligent-tiering",
     "inventory",
     "lifecycle",
     "logging",
+    "metadataAnnotationTable",
     "metadataConfiguration",
     "metadataInventoryTable",
     "metadataJournalTable",
@@ -36,6 +42,10 @@ const OF_BUCKETS: [&str; 28] = [
     "policyStatus",
     "publicAccessBlock",
     "replication",
+    "replication-check",
+    "replication-metrics",
+    "replication-reset",
+    "replication-reset-status",
     "requestPayment",
     "session",
     "tagging",
@@ -44,10 +54,11 @@ const OF_BUCKETS: [&str; 28] = [
 ];
 
 /// Subresources of objects that some operation does not implement.
-const OF_OBJECTS: [&str; 10] = [
+const OF_OBJECTS: [&str; 11] = [
     "acl",
     "annotation",
     "encryption",
+    "lambdaArn",
     "legal-hold",
     "renameObject",
     "restore",
@@ -80,6 +91,24 @@ const DEFAULTED: [&str; 6] = [
     "max-parts",
     "max-uploads",
     "part-number-marker",
+];
+
+/// Customary cache busters and link decorations that look like subresources. Case and hyphens
+/// do not count.
+const DECORATIONS: [&str; 13] = [
+    "bust",
+    "cachebust",
+    "cachebuster",
+    "download",
+    "fbclid",
+    "gclid",
+    "inline",
+    "nocache",
+    "rand",
+    "random",
+    "raw",
+    "ref",
+    "timestamp",
 ];
 
 /// A condition on a request that distinguishes operations with the same method and target.
@@ -142,6 +171,8 @@ pub(crate) enum Flag {
     OfAccount,
     /// Adds to an upload, whose creation carried the headers that policies test.
     ContinuesUpload,
+    /// The response contains the object's URL.
+    ReturnsUrl,
 }
 
 /// An implemented operation: one row of [`OPERATIONS`].
@@ -215,8 +246,9 @@ impl Operation {
     /// # Errors
     /// `NotImplemented` for a parameter that must not be ignored.
     pub(super) fn parameters(&self, head: &Head) -> S3Result<Vec<(String, String)>> {
+        self.check_intended(head)?;
         let subresources: &[&str] = match head.target {
-            Target::Service => &[],
+            Target::Service => &OF_SERVICE,
             Target::Bucket => &OF_BUCKETS,
             Target::Object => &OF_OBJECTS,
         };
@@ -239,12 +271,47 @@ impl Operation {
                 false => self.changes_write(name, value),
             };
             if refused {
-                return Err(errors::not_implemented(format!(
-                    "the query parameter {name}"
-                )));
+                return Err(self.unsupported(name));
             }
         }
         Ok(kept)
+    }
+
+    /// Checks that the client means this operation, and not an unknown one with the same method
+    /// and target.
+    ///
+    /// # Errors
+    /// `NotImplemented` when the query names another operation.
+    pub(crate) fn check_intended(&self, head: &Head) -> S3Result<()> {
+        // Pages append arbitrary words to public and presigned links; SDKs sign in the header.
+        let is_link = matches!(self.name, "GetObject" | "HeadObject")
+            && !head.headers.contains_key(AUTHORIZATION);
+        for (name, value) in &head.query {
+            let is_other = match (name.as_str(), value.as_str()) {
+                (_, "") => !is_link && !self.accepts(name) && resembles_subresource(name),
+                ("x-id", id) => resembles_operation(id) && !self.is_named(id),
+                ("list-type", version) => self.name == "ListObjects" && version != "1",
+                _ => false,
+            };
+            if is_other {
+                let parameter = format!("{name}={value}");
+                return Err(self.unsupported(parameter.trim_end_matches('=')));
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether `id` is this operation's name or its deprecated one. A download link also serves
+    /// HEAD.
+    fn is_named(&self, id: &str) -> bool {
+        matches!(self.name.strip_prefix(id), Some("" | "Configuration"))
+            || (self.name, id) == ("HeadObject", "GetObject")
+    }
+
+    fn unsupported(&self, parameter: &str) -> S3Error {
+        let what = format!("the query parameter {}", parameter.escape_debug());
+        let advice = format!("Remove the parameter only if you mean {}", self.name);
+        errors::unsupported(self.method, &what, &advice)
     }
 
     /// Whether a parameter that this write does not take could ask for another operation.
@@ -258,4 +325,26 @@ impl Operation {
             || known.any(|known| known.eq_ignore_ascii_case(name));
         suspect && !reserved && !signing
     }
+}
+
+/// Whether an `x-id` has the form of an operation's name, and not of an application's own id.
+fn resembles_operation(id: &str) -> bool {
+    matches!(id.as_bytes(), [b'A'..=b'Z', b'a'..=b'z', ..])
+}
+
+/// Whether a parameter without a value could select an operation. Subresources are words, unlike
+/// timestamps, hashes and `utm_source`. Clients also send unset options with empty values.
+fn resembles_subresource(name: &str) -> bool {
+    let is_word = name.len() >= 3
+        && name.starts_with(|first: char| first.is_ascii_alphabetic())
+        && name
+            .bytes()
+            .all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
+        && name.bytes().filter(u8::is_ascii_digit).count() <= 1;
+    let lower = name.to_ascii_lowercase();
+    let is_option = lower.starts_with("x-")
+        || lower.starts_with("response-")
+        || ["content-md5", "content-type"].contains(&lower.as_str())
+        || OPERATIONS.iter().any(|row| row.parameters.contains(&name));
+    is_word && !is_option && !DECORATIONS.contains(&lower.replace('-', "").as_str())
 }

@@ -29,12 +29,33 @@ pub(crate) fn encode_path(path: &str) -> String {
     encode(path, PATH)
 }
 
-/// The canonical form of a query: encoded, then sorted.
-pub(crate) fn encode_query<'a>(pairs: impl Iterator<Item = &'a (String, String)>) -> String {
+/// A key as the end of a URL. Clients would resolve `.` and `..` between unescaped slashes.
+pub(super) fn encode_key(key: &str) -> String {
+    let has_dots = key.split('/').any(|segment| matches!(segment, "." | ".."));
+    encode(key, if has_dots { QUERY } else { PATH })
+}
+
+/// The order of the values of a repeated query parameter.
+#[derive(Clone, Copy)]
+pub(crate) enum ValueOrder {
+    /// As Signature Version 4 specifies.
+    Sorted,
+    /// As minio-go signs them.
+    AsSent,
+}
+
+/// The canonical form of a query: encoded, then sorted by name.
+pub(crate) fn encode_query<'a>(
+    pairs: impl Iterator<Item = &'a (String, String)>,
+    order: ValueOrder,
+) -> String {
     let mut pairs: Vec<[String; 2]> = pairs
         .map(|(name, value)| [encode(name, QUERY), encode(value, QUERY)])
         .collect();
-    pairs.sort_unstable();
+    match order {
+        ValueOrder::Sorted => pairs.sort_unstable(),
+        ValueOrder::AsSent => pairs.sort_by(|a, b| a[0].cmp(&b[0])),
+    }
     let pairs: Vec<String> = pairs.iter().map(|pair| pair.join("=")).collect();
     pairs.join("&")
 }
@@ -55,7 +76,7 @@ mod tests {
         let expected = expected.map(|(key, value)| (key.to_owned(), value.to_owned()));
         assert_eq!(pairs, expected);
         assert_eq!(
-            encode_query(pairs.iter()),
+            encode_query(pairs.iter(), ValueOrder::Sorted),
             "a=&a-b=1&c=%2Fx%20y%2B&d=%25zz%254"
         );
     }

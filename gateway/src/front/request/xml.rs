@@ -27,10 +27,23 @@ const ELEMENTS_MAX: usize = 100_000;
 /// The time in which a whole body must arrive.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
+/// The root elements of the documents that s3s parses, with their children. It skips any other
+/// child of a root, but refuses unknown elements further down.
+const CHILDREN: [(&str, &[&str]); 4] = [
+    ("CompleteMultipartUpload", &["Part"]),
+    (
+        "CreateBucketConfiguration",
+        &["Bucket", "Location", "LocationConstraint", "Tags"],
+    ),
+    ("Delete", &["Object", "Quiet"]),
+    ("VersioningConfiguration", &["MfaDelete", "Status"]),
+];
+
 /// Reads a body to its end, verifies its checksums and returns it, normalized if it is XML.
 ///
 /// # Errors
-/// 400 when the body is too large, late, incomplete, corrupt or malformed; 503 without memory.
+/// 400 when the body is too large, late, incomplete, corrupt or malformed; 503 without memory;
+/// 501 for an element that would be skipped.
 pub(crate) async fn receive(
     mut body: impl Stream<Item = S3Result<Bytes>> + Unpin,
     operation: &Operation,
@@ -67,9 +80,38 @@ pub(crate) async fn receive(
         () = clock.sleep(TIMEOUT) => return Err(errors::timed_out()),
     };
     claims.verify_bytes(&document, extras.trailers.as_ref())?;
-    match operation.body {
-        BodyKind::Json => Ok(document),
-        _ => normalize(&document),
+    if operation.body == BodyKind::Json {
+        return Ok(document);
+    }
+    let document = normalize(&document)?;
+    if let Some(name) = skipped_element(&document) {
+        let what = format!("the element {:.64}", name.escape_debug().to_string());
+        return Err(errors::unsupported(operation.name, &what, "Remove it"));
+    }
+    Ok(document)
+}
+
+/// The first element that s3s would skip although it asks for something. A malformed document is
+/// left to its parser.
+fn skipped_element(document: &[u8]) -> Option<String> {
+    let mut reader = Reader::from_str(std::str::from_utf8(document).ok()?);
+    let mut children: Option<&[&str]> = None;
+    loop {
+        let start = match reader.read_event().ok()? {
+            Event::Start(start) => start,
+            Event::Eof => return None,
+            _ => continue,
+        };
+        let name = std::str::from_utf8(start.name().into_inner()).ok()?;
+        let Some(known) = children else {
+            children = Some(CHILDREN.iter().find(|row| row.0 == name)?.1);
+            continue;
+        };
+        let content = reader.read_text(start.name()).ok()?;
+        let is_off = matches!(content.trim_ascii(), b"" | b"false" | b"Disabled");
+        if !known.contains(&name) && !is_off {
+            return Some(name.to_owned());
+        }
     }
 }
 

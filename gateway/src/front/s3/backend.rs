@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use arc_swap::ArcSwap;
 use bytes::Bytes;
 use enfilade_core::api::command::{KeyOp, KeyReply, Refusal, Versioning};
 use enfilade_core::api::extension::Amendment;
@@ -14,7 +15,7 @@ use enfilade_placement::Stamp;
 use http::HeaderMap;
 use s3s::{S3ErrorCode, S3Result};
 
-use crate::front::request::{Operation, RequestContext};
+use crate::front::request::{IgnoredHeader, Operation, RequestContext};
 use crate::front::s3::{S3Settings, errors, replica};
 use crate::front::search::Lookaheads;
 use crate::front::select::Selects;
@@ -31,6 +32,7 @@ pub(crate) struct Backend {
     pub(crate) throttle: Arc<Throttle>,
     pub(crate) store: Store,
     pub(crate) settings: Arc<S3Settings>,
+    pub(crate) ignored_headers: Arc<ArcSwap<Vec<IgnoredHeader>>>,
     /// The access time updates in flight.
     pub(crate) accesses: Arc<AccessRecorder>,
     /// The resources of S3 Select queries.

@@ -136,6 +136,12 @@ pub(crate) fn not_implemented(what: impl std::fmt::Display) -> S3Error {
     error(S3ErrorCode::NotImplemented, text)
 }
 
+/// `NotImplemented` for a part of a request whose operation is otherwise served.
+pub(crate) fn unsupported(operation: &str, what: &str, advice: &str) -> S3Error {
+    let text = format!("{operation} with {what} is not implemented. {advice}");
+    error(S3ErrorCode::NotImplemented, text)
+}
+
 pub(crate) fn metadata(cause: MetadataError) -> S3Error {
     match cause {
         MetadataError::Unavailable(_)

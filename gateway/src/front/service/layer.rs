@@ -328,7 +328,8 @@ impl Layer {
             _ => error,
         };
         let operation = operation.map_err(conceal)?;
-        let (mut normalized, extras) = head.normalize(operation, &payload).map_err(conceal)?;
+        let normalized = head.normalize(operation, &payload, &backend.ignored_headers.load());
+        let (mut normalized, extras) = normalized.map_err(conceal)?;
         let mut context = RequestContext::new(operation, request.client, signed, extras);
         context.trail = exchange.trail.clone();
         context.span = tracing::debug_span!(

@@ -9,6 +9,7 @@ mod layer;
 mod metrics;
 mod notes;
 mod server;
+mod spelling;
 #[cfg(test)]
 mod tests;
 
@@ -28,6 +29,7 @@ use futures::future::BoxFuture;
 use tokio::io::DuplexStream;
 
 use crate::front::access::AccessObserver;
+use crate::front::request::IgnoredHeader;
 use crate::front::s3::{Backend, S3Settings};
 use crate::front::search::{self, Requester, SearchError, SearchRequest, SearchResults};
 use crate::front::select::Selects;
@@ -218,6 +220,7 @@ impl Gateway {
         let backend = Backend {
             store,
             settings: Arc::new(s3),
+            ignored_headers: Arc::default(),
             accesses: Arc::default(),
             lookaheads: Arc::default(),
             throttle: Arc::new(Throttle::of_requests()),
@@ -276,6 +279,12 @@ impl Gateway {
     /// Adds an observer, which receives the record of every request that arrives from now on.
     pub fn observe(&self, observer: Arc<dyn AccessObserver>) {
         self.layer.observe(observer);
+    }
+
+    /// Sets the unknown request headers that are dropped instead of refused, from now on.
+    pub fn ignore_headers(&self, headers: &[IgnoredHeader]) {
+        let headers = Arc::new(headers.to_vec());
+        self.backend.ignored_headers.store(headers);
     }
 
     /// Labels the QoS metrics of users with their names. By default they share one label, because

@@ -21,9 +21,9 @@ use tokio::sync::Semaphore;
 
 use crate::front::proxy;
 use crate::front::s3::S3Settings;
-use crate::front::service::Client;
 use crate::front::service::batch::{Batch, BatchedBody};
 use crate::front::service::layer::Layer;
+use crate::front::service::{Client, spelling};
 use crate::front::throttle::Proof;
 
 /// The size of an HTTP/1.1 connection's read buffer and of its write buffer, and therefore the
@@ -59,7 +59,7 @@ pub(super) fn serve_local(
     let service = service_fn(move |mut request: Request<Incoming>| {
         request.extensions_mut().insert(client);
         let layer = layer.clone();
-        async move { layer.call(request).await }
+        async move { layer.call(request).await.map(spelling::apply) }
     });
     let connection = hyper::server::conn::http1::Builder::new()
         .max_buf_size(BUFFER_BYTES)
@@ -144,10 +144,14 @@ impl Server {
         activity: Activity,
         client: Client,
     ) -> Result<Response<impl Body<Data = Batch, Error = StdError>>, s3s::HttpError> {
+        let is_http1 = request.version() < Version::HTTP_2;
         // HTTP/2 and TLS 1.2 divide every write into small frames.
-        let joins = request.version() != Version::HTTP_2 && (!client.secure || client.is_tls_1_3);
+        let joins = is_http1 && (!client.secure || client.is_tls_1_3);
         let layer = self.layer.clone();
-        let response = self.answer(request, &activity, client).await?;
+        let mut response = self.answer(request, &activity, client).await?;
+        if is_http1 {
+            response = spelling::apply(response);
+        }
         if response.headers().contains_key(CONNECTION) {
             activity.linger();
         }

@@ -150,7 +150,7 @@ impl Fixture {
     async fn handle(&self, mut context: RequestContext, call: Call) -> Answer {
         let mut head = self.head(&call);
         let routed = Operation::of(&head).unwrap();
-        let (mut request, extras) = head.normalize(routed, &Payload::Unsigned).unwrap();
+        let (mut request, extras) = head.normalize(routed, &Payload::Unsigned, &[]).unwrap();
         context.extras = extras;
         context.extras.body = call.body.clone();
         request.extensions_mut().insert(context);

@@ -57,8 +57,8 @@ pub(crate) fn query_string(query: &[(String, String)]) -> String {
         .iter()
         .map(|(name, value)| [encode(name, false), encode(value, false)])
         .collect();
-    // Sorted before they are joined, because `select` precedes `select-type`.
-    pairs.sort();
+    // The values of a repeated name keep the order that the test chose.
+    pairs.sort_by(|a, b| a[0].cmp(&b[0]));
     let pairs: Vec<String> = pairs.iter().map(|pair| pair.join("=")).collect();
     pairs.join("&")
 }

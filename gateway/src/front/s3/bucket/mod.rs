@@ -20,7 +20,7 @@ use s3s::{S3ErrorCode, S3Response, S3Result};
 
 use crate::front::auth::signature_required;
 use crate::front::request::RequestContext;
-use crate::front::s3::list::encoding;
+use crate::front::s3::list::{encoding, some};
 use crate::front::s3::object::conditions::timestamp;
 use crate::front::s3::{Backend, errors};
 use crate::store::owner::account_of;
@@ -173,16 +173,14 @@ pub(crate) async fn list(
             "max-buckets must be from 1 to 10000",
         ));
     }
-    let after = input
-        .continuation_token
+    let after = some(input.continuation_token)
         .as_deref()
         .map(encoding::place)
         .transpose()?;
     let root = backend.root().await?;
     let account = context.caller().ok_or_else(signature_required)?.account();
-    let elsewhere = input
-        .bucket_region
-        .is_some_and(|region| region != backend.settings.region);
+    let elsewhere =
+        some(input.bucket_region).is_some_and(|region| region != backend.settings.region);
     let prefix = input.prefix.clone().unwrap_or_default();
     let mut buckets: Vec<dto::Bucket> = root
         .buckets

@@ -77,7 +77,7 @@ pub(crate) async fn upload(
     let mut output = CompleteMultipartUploadOutput {
         bucket: Some(input.bucket.clone()),
         e_tag: Some(strong(named_etag)),
-        location: Some(format!("/{}/{}", input.bucket, input.key)),
+        location: context.extras.url.clone(),
         key: Some(input.key),
         version_id,
         ..CompleteMultipartUploadOutput::default()

@@ -166,7 +166,7 @@ macro_rules! with_object_rows { ($($rows:tt)*) => { operations! {
         headers: [SSE, SSE_C],
         body: Xml,
         action: Action::PUT_OBJECT,
-        flags: [Conditional, ObjectChecksum, ContinuesUpload],
+        flags: [Conditional, ObjectChecksum, ContinuesUpload, ReturnsUrl],
         s3s: complete_multipart_upload(CompleteMultipartUploadInput)
             -> CompleteMultipartUploadOutput,
         handler: multipart::complete::upload,
