@@ -14,6 +14,7 @@ use enfilade_admin::join::token::JoinToken;
 use enfilade_admin::model::{self, BootstrapRequest};
 use enfilade_cli::commands::say;
 use enfilade_crypto::tls::peer::Mode;
+use enfilade_gateway::IgnoredHeader;
 use enfilade_gateway::proxy::TrustedProxy;
 use enfilade_host::credentials::{PASSWORD_VARIABLE, RootCredentials, Token, USER_VARIABLE};
 use enfilade_host::files::{self, Secrecy};
@@ -72,6 +73,9 @@ pub(super) struct HostArgs {
     /// Address or network of a proxy whose X-Forwarded-For and -Proto count; repeatable.
     #[arg(long = "trusted-proxy", value_name = "CIDR", value_delimiter = ',')]
     trusted_proxies: Vec<TrustedProxy>,
+    /// Unknown request header that S3 ignores instead of refusing; repeatable.
+    #[arg(long = "ignore-header", value_name = "NAME", value_delimiter = ',')]
+    ignored_headers: Vec<IgnoredHeader>,
     /// Folder for the node's state and its metadata replicas.
     #[arg(long, value_name = "DIR", default_value = "/var/lib/enfilade")]
     state: PathBuf,
@@ -415,6 +419,7 @@ impl Host {
             gateway: Some(GatewayConfig {
                 listen: s3,
                 domain: None,
+                ignored_headers: self.args.ignored_headers.clone(),
             }),
             audit: Some(AuditSettings::new(self.log_folder().join("audit.log"))),
             backup: Default::default(),

@@ -14,6 +14,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use enfilade_formats::External;
+use enfilade_gateway::IgnoredHeader;
 use enfilade_gateway::proxy::TrustedProxy;
 use enfilade_placement::units::ByteSize;
 use enfilade_placement::{ChainId, DriveId, EnclosureId, Topology};
@@ -248,6 +249,9 @@ pub struct GatewayConfig {
     /// The base domain for virtual-hosted-style requests.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub domain: Option<String>,
+    /// Unknown request headers that are dropped instead of refused.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub ignored_headers: Vec<IgnoredHeader>,
 }
 
 fn first_chain() -> ChainId {

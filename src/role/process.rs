@@ -473,6 +473,7 @@ impl Process {
             Arc::clone(&nodes) as _,
             &self.limits,
         )?;
+        gateway.ignore_headers(&config.ignored_headers);
         let (view, own) = (gateway.view().changes(), self.node.as_ref());
         nodes.follow(view, &self.admin.transport, own);
         // No effect if the `node` role has already set them.

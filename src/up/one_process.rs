@@ -136,6 +136,7 @@ impl OneProcess {
             slow_drives::limit(nodes, startup.args.drive_write_rate, &self.env),
             &startup.limits,
         )?;
+        gateway.ignore_headers(&startup.args.ignored_headers);
         let keyring = startup.follow_keyring(&self.custodian);
         tokio::join!(gateway::wait_ready(&gateway, fresh), keyring).0?;
         if fresh {

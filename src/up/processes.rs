@@ -164,6 +164,7 @@ impl Processes {
             Arc::clone(&nodes) as _,
             &startup.limits,
         )?;
+        gateway.ignore_headers(&startup.args.ignored_headers);
         nodes.follow(gateway.view().changes(), &startup.admin.transport, None);
         let _ = startup.admin.nodes.set(nodes);
         let keyring = startup.follow_keyring(&custodian);
