@@ -6,7 +6,7 @@
 #   scripts/test-clients.sh --quick ENFILADE [PYTEST ARGUMENTS]
 #
 # --quick is the gate's selection: the tests marked `quick`. It needs only apt and pip, and fails if
-# a test is skipped or none runs.
+# a test is skipped or none runs. It uses AWS CLI 2 if micromamba is on PATH, and otherwise CLI 1.
 #
 # AWS, AZURITE, COMPOSE, MC, MINIO, PROMETHEUS, PROMTOOL, RCLONE, RESTIC, S5CMD, TERRAFORM and VAULT
 # name existing programs to use instead of the pinned ones: MC=/path/to/mc. TERRAFORM_PLUGINS names
@@ -79,7 +79,10 @@ export ENFILADE PYTHONDONTWRITEBYTECODE=1
 tests=$root/tests/clients
 
 if "$quick"; then
-  if [ -z "${AWS:-}" ]; then
+  if command -v micromamba >/dev/null; then
+    install_aws_cli
+  elif [ -z "${AWS:-}" ]; then
+    echo "test-clients: using AWS CLI 1; install micromamba or set AWS to test version 2." >&2
     python_environment aws-cli "$tests/requirements-aws.txt"
     export AWS=$tools/aws-cli/bin/aws
   fi
@@ -92,7 +95,7 @@ if "$quick"; then
   exec pytest -p no:cacheprovider -ra -m quick --no-skips "${files[@]:-$tests}" "$@"
 fi
 
-conda_program AWS aws awscli 2.36.47
+install_aws_cli
 conda_program COMPOSE docker-compose docker-compose 5.5.1
 conda_program MC mc minio-client 2025.08.13.08.35.41
 conda_program RCLONE rclone rclone 1.73.3
@@ -108,7 +111,8 @@ command -v openssl >/dev/null || "$root/scripts/setup.sh" --packages openssl
 packages=()
 for pair in smbd:samba smbclient:smbclient s3fs:s3fs fusermount3:fuse3 nfs-cat:libnfs-utils \
   mkfs.xfs:xfsprogs mkfs.ext4:e2fsprogs ip:iproute2 systemctl:systemd pgrep:procps \
-  ganesha.nfsd:nfs-ganesha rsync:rsync setfacl:acl haproxy:haproxy; do
+  ganesha.nfsd:nfs-ganesha rsync:rsync setfacl:acl haproxy:haproxy samtools:samtools \
+  h5ls:hdf5-tools; do
   PATH=$PATH:/usr/sbin command -v "${pair%:*}" >/dev/null || packages+=("${pair#*:}")
 done
 compgen -G '/usr/lib/*/ganesha/libfsalvfs.so*' >/dev/null || packages+=(nfs-ganesha-vfs)

@@ -52,5 +52,8 @@ END
   export "$variable=$folder/$path"
 }
 
+# install_aws_cli: exports the path of AWS CLI 2 in AWS.
+install_aws_cli() { conda_program AWS aws awscli 2.36.47; }
+
 # install_minio: exports the path of the MinIO server in MINIO.
 install_minio() { conda_program MINIO minio minio-server 2025.01.20.14.49.07; }
