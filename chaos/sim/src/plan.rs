@@ -3,8 +3,6 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
 use serde::{Deserialize, Serialize};
 
 /// Declares each item with the percentage of seeds that choose it, and the items that it needs.
@@ -18,6 +16,12 @@ macro_rules! items {
 
         impl Item {
             pub(crate) const ALL: [Self; [$($percent),*].len()] = [$(Self::$name),*];
+
+            const fn name(self) -> &'static str {
+                match self {
+                    $(Self::$name => stringify!($name),)*
+                }
+            }
 
             const fn odds(self) -> (u32, &'static [Self]) {
                 match self {
@@ -80,8 +84,50 @@ items! {
     TierLies 12 [TierMoves],
 }
 
+/// The items that a seed may plan without reaching them, because they depend on the requests that
+/// it draws, or on their success under faults. A seed fails if another planned item does not occur.
+pub(crate) const BY_CHANCE: &[Item] = &[
+    Item::Versions,
+    Item::Multipart,
+    Item::Encryption,
+    Item::Locks,
+    Item::Classes,
+    Item::Lifecycle,
+    Item::TierMoves,
+    Item::Replication,
+    Item::Quotas,
+    Item::SmallDrives,
+    Item::Split,
+    Item::MoveReplica,
+    Item::Merge,
+    Item::RotateKeys,
+    Item::CancelJob,
+    Item::CorruptDrive,
+    Item::SlowClient,
+    Item::TierFails,
+    Item::TierThrottles,
+    Item::TierLies,
+];
+
+/// The drills of transfers, which run neither on small drives nor in an upgraded cluster.
+pub(crate) const TRANSFERS: [Item; 3] = [Item::Archive, Item::Repack, Item::ResumeTransfer];
+
+/// A number below 100 that depends only on the seed and the name of a choice.
+///
+/// It is built from SplitMix64, because `rand` and `std` may change their algorithms.
+pub(crate) fn draw(seed: u64, name: &str) -> u32 {
+    let mix = |state: u64| {
+        let state = state.wrapping_add(0x9e37_79b9_7f4a_7c15);
+        let state = (state ^ (state >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+        let state = (state ^ (state >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+        state ^ (state >> 31)
+    };
+    let absorb = |state: u64, byte: u8| mix(state ^ u64::from(byte));
+    (name.bytes().fold(mix(seed), absorb) % 100) as u32
+}
+
 /// The choices of a seed.
-#[derive(Debug)]
+#[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Plan {
     pub(crate) seed: u64,
     items: BTreeSet<Item>,
@@ -95,26 +141,34 @@ pub(crate) struct Plan {
 
 impl Plan {
     pub(crate) fn of(seed: u64) -> Self {
-        let mut dice = StdRng::seed_from_u64(seed);
+        Self::choose(seed, &Item::ALL)
+    }
+
+    /// The plan that the seed would have if only these items were declared.
+    pub(crate) fn choose(seed: u64, declared: &[Item]) -> Self {
         let mut items = BTreeSet::new();
         // An item needs only earlier ones.
-        for item in Item::ALL.into_iter().rev() {
+        for item in declared.iter().copied().rev() {
             let (percent, needs) = item.odds();
-            if dice.random_ratio(percent, 100) || items.contains(&item) {
+            if draw(seed, item.name()) < percent || items.contains(&item) {
                 items.insert(item);
                 items.extend(needs);
             }
         }
-        let (profile, least) = match dice.random_range(0..4) {
-            0 => ((2, 2), 4),
-            _ => ((2, 1), 3),
-        };
-        let spare = items.contains(&Item::MoveReplica) || dice.random_ratio(1, 3);
+        if items.contains(&Item::RaiseLevel) || items.contains(&Item::SmallDrives) {
+            items.retain(|item| !TRANSFERS.contains(item));
+        }
+        // Tiers are added before the upgrade, at a level that records no checksums.
+        if items.contains(&Item::RaiseLevel) {
+            items.remove(&Item::TierChecksums);
+        }
+        let parity = 1 + u8::from(draw(seed, "parity") < 25);
+        let spare = items.contains(&Item::MoveReplica) || draw(seed, "spare") < 33;
         Self {
             seed,
             items,
-            profile,
-            enclosures: least + u8::from(spare),
+            profile: (2, parity),
+            enclosures: 2 + parity + u8::from(spare),
             is_long: seed % 20 == 19,
         }
     }

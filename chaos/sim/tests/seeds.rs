@@ -1,5 +1,9 @@
 //! The fixed seeds of the gate. `make sim` runs many more, in an optimised build.
 
+#[expect(dead_code, reason = "only the simulation uses all of it")]
+#[path = "../src/plan.rs"]
+mod plan;
+
 use std::process::Command;
 
 fn sim(arguments: &[&str]) -> String {
@@ -10,17 +14,100 @@ fn sim(arguments: &[&str]) -> String {
     text
 }
 
-#[test]
-fn fixed_seeds_pass() {
-    assert!(sim(&["run", "4"]).contains("all 4 seeds passed"));
+fn run(seed: &str) {
+    assert!(sim(&["run", "1", "--first", seed]).contains("all 1 seeds passed"));
 }
 
-#[test]
-fn a_seed_replays_with_the_same_trace() {
-    assert!(sim(&["replay", "4"]).contains("two runs gave the same"));
+fn replay(seed: &str) {
+    assert!(sim(&["replay", seed]).contains("two runs gave the same"));
+}
+
+/// Declares a test for each seed, so that only seeds that run count as coverage.
+macro_rules! seeds {
+    ($($name:ident: $check:ident($seed:literal),)*) => {
+        const SEEDS: &[u64] = &[$($seed),*];
+
+        $(#[test]
+        fn $name() {
+            $check(stringify!($seed));
+        })*
+    };
+}
+
+// These also reach both profiles, the NAS drill, and restores from a backup and from saved changes.
+seeds! {
+    a_seed_passes_and_replays_with_the_same_trace: replay(841356),
+    a_seed_with_a_failover_and_a_restore_passes: run(540965),
+    a_seed_with_small_drives_and_an_upgrade_passes: run(1809852),
 }
 
 #[test]
 fn an_injected_bug_is_caught() {
     assert!(sim(&["bugs", "VolatileVote"]).contains("caught after"));
+}
+
+mod plans {
+    use super::SEEDS;
+    use super::plan::{Item, Plan, draw};
+
+    fn unplanned(seeds: &[u64]) -> Vec<Item> {
+        let mut items = Item::ALL.to_vec();
+        for plan in seeds.iter().copied().map(Plan::of) {
+            items.retain(|item| !plan.has(*item));
+        }
+        items
+    }
+
+    /// Adds the short seeds that plan the most missing items, with the fewest others.
+    fn complete(mut seeds: Vec<u64>, candidates: u64) -> Vec<u64> {
+        let plans = Vec::from_iter((0..candidates).map(Plan::of).filter(|plan| !plan.is_long));
+        loop {
+            let missing = unplanned(&seeds);
+            let useful = plans.iter().filter(|plan| !plan.among(&missing).is_empty());
+            let best = useful.min_by_key(|plan| {
+                let left = missing.len() - plan.among(&missing).len();
+                (left, plan.enclosures, plan.among(&Item::ALL).len())
+            });
+            match best {
+                Some(plan) => seeds.push(plan.seed),
+                None => return seeds,
+            }
+        }
+    }
+
+    #[test]
+    fn the_fixed_seeds_plan_every_item() {
+        let missing = unplanned(SEEDS);
+        assert!(
+            missing.is_empty(),
+            "no fixed seed plans {missing:?}; use the seeds {:?}, or {:?}",
+            complete(SEEDS.to_vec(), 50_000),
+            complete(Vec::new(), 50_000)
+        );
+    }
+
+    #[test]
+    fn proposed_seeds_plan_every_item() {
+        let missing = unplanned(&complete(Vec::new(), 1000));
+        assert!(missing.is_empty(), "{missing:?}");
+    }
+
+    #[test]
+    fn a_new_item_changes_only_the_seeds_that_draw_it() {
+        for new in Item::ALL {
+            let older = Vec::from_iter(Item::ALL.into_iter().filter(|item| *item != new));
+            for seed in 0..100 {
+                let plan = Plan::of(seed);
+                if !plan.has(new) && !Plan::choose(seed, &[new]).has(new) {
+                    assert_eq!(plan, Plan::choose(seed, &older), "{new:?}");
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn the_draws_never_change() {
+        let draws = [0, 1, 2, u64::MAX].map(|seed| draw(seed, "LostDrive"));
+        assert_eq!(draws, [83, 38, 6, 20]);
+    }
 }

@@ -8,6 +8,7 @@ use enfilade_cluster::simulation as metadata;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use rand::Rng;
+use rand::seq::SliceRandom as _;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::{GRACE, MINUTE, SECOND, Scenario, TIERS};
@@ -34,17 +35,24 @@ const FAULTS: [Item; 14] = [
 ];
 
 impl Scenario {
-    /// Begins faults until `end`, and returns when the last is over.
+    /// Begins faults until `end`, and returns when the last is over. Every planned fault begins
+    /// once before any is repeated.
     pub(super) async fn disturb(&self, end: Instant) -> Result<()> {
-        let (faults, mut running) = (self.plan.among(&FAULTS), FuturesUnordered::new());
+        let faults = self.plan.among(&FAULTS);
+        let mut unused = faults.clone();
+        unused.shuffle(&mut *self.dice());
+        let mut running = FuturesUnordered::new();
         let mut next = Instant::now() + self.between(SECOND..3 * SECOND);
         loop {
             tokio::select! {
                 biased;
                 Some(result) = running.next() => result?,
                 () = sleep_until(next), if next < end && !faults.is_empty() => {
-                    running.push(self.inject(self.pick(&faults)));
-                    next += self.between(SECOND / 2..5 * SECOND);
+                    let fault = unused.pop().unwrap_or_else(|| self.pick(&faults));
+                    running.push(self.inject(fault));
+                    // Leaves time for the unused ones.
+                    let longest = (end - next) / (unused.len() as u32 + 1);
+                    next += self.between(SECOND / 2..5 * SECOND).min(longest);
                 }
                 else => return Ok(()),
             }
@@ -53,7 +61,9 @@ impl Scenario {
 
     /// Lets idle time pass, perhaps with an enclosure down for long enough to be marked out.
     pub(super) async fn pass(&self, idle: Duration) {
-        if !self.plan.has(Item::LongOutage) || self.chance(40) {
+        if !self.plan.has(Item::LongOutage)
+            || (trace::has_occurred(Item::LongOutage) && self.chance(40))
+        {
             self.idle(idle).await;
             return self.wait(6).await;
         }

@@ -18,7 +18,7 @@ use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use chaos_check::history::History;
 use chaos_check::tier::Tier;
 use enfilade_core::env::Env;
@@ -32,7 +32,7 @@ use tokio::time::{Instant, sleep};
 use self::model::Model;
 use self::operator::Agenda;
 use crate::client::Admin;
-use crate::plan::{Item, Plan};
+use crate::plan::{BY_CHANCE, Item, Plan};
 use crate::world::{Host, World, machine, trace};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -140,7 +140,14 @@ impl Scenario {
         self.restore().await?;
         self.check_redundancy().await?;
         let owner = self.recover().await?;
-        self.empty(owner).await
+        self.empty(owner).await?;
+        let mut missed = self.plan.among(&Item::ALL);
+        missed.retain(|item| !BY_CHANCE.contains(item) && !trace::has_occurred(*item));
+        ensure!(
+            missed.is_empty(),
+            "the planned items {missed:?} never occurred"
+        );
+        Ok(())
     }
 
     /// Records an event in the trace and in the history.

@@ -12,7 +12,7 @@ use super::operator::has_succeeded;
 use super::setup::{TIER_PORT, remote};
 use super::{ADMIN, DAY, HOUR, Scenario, TIERS};
 use crate::client::request;
-use crate::plan::Item;
+use crate::plan::{Item, TRANSFERS};
 use crate::world::Host;
 
 const TIER: &str = "VAULT";
@@ -35,8 +35,7 @@ fn moving(action: &str) -> Value {
 
 impl Scenario {
     pub(super) async fn drill_transfers(&self) -> Result<()> {
-        let items = (self.plan).among(&[Item::Archive, Item::Repack, Item::ResumeTransfer]);
-        if items.is_empty() || self.plan.has(Item::RaiseLevel) || self.plan.has(Item::SmallDrives) {
+        if self.plan.among(&TRANSFERS).is_empty() {
             return Ok(());
         }
         let port = TIER_PORT + TIERS.len() as u16;

@@ -57,6 +57,10 @@ pub(crate) fn mark(item: Item) {
     TRACE.lock().items.insert(item);
 }
 
+pub(crate) fn has_occurred(item: Item) -> bool {
+    TRACE.lock().items.contains(&item)
+}
+
 /// Writes the lines, without the name of the run's folder. Returns the items and the branches.
 pub(crate) fn finish(file: &Path) -> (BTreeSet<Item>, BTreeMap<String, String>) {
     let (trace, folder) = (TRACE.lock(), std::env::current_dir().unwrap_or_default());
