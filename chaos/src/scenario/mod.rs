@@ -125,7 +125,8 @@ pub(crate) struct Options {
     #[arg(long)]
     pub(crate) seed: Option<u64>,
     /// Which pairs of enclosures are killed, each in a cluster of its own: `all` pairs of metadata
-    /// replica holders, a number of random ones, or pairs by id such as `1+4,2+3`.
+    /// replica holders, a part of them such as `2/5`, a number of random ones, or pairs by id such
+    /// as `1+4,2+3`.
     #[arg(long, default_value = "1")]
     pub(crate) pairs: Pairs,
     /// Power loss and tiering: number of rounds.

@@ -12,6 +12,8 @@ use rand::seq::SliceRandom;
 pub(crate) enum Pairs {
     /// Every pair of replica holders.
     All,
+    /// One of `count` disjoint parts of all pairs, numbered from 1.
+    Part { number: usize, count: usize },
     /// That many, at random.
     Random(usize),
     /// These, in this order.
@@ -27,6 +29,15 @@ impl FromStr for Pairs {
         }
         if let Ok(count) = text.parse() {
             return Ok(Pairs::Random(count));
+        }
+        if let Some((number, count)) = text.split_once('/') {
+            let number: usize = number.parse()?;
+            let count: usize = count.parse()?;
+            ensure!(
+                (1..=count).contains(&number),
+                "there is no part {number} of {count}"
+            );
+            return Ok(Pairs::Part { number, count });
         }
         let pairs = text.split(',').map(|pair| {
             let (first, second) = pair.split_once('+').context("a pair is `first+second`")?;
@@ -54,6 +65,9 @@ impl Pairs {
         }
         match self {
             Pairs::All => {}
+            Pairs::Part { number, count } => {
+                pairs = pairs.into_iter().skip(number - 1).step_by(*count).collect();
+            }
             Pairs::Random(count) => {
                 pairs.shuffle(rng);
                 pairs.truncate(*count);
@@ -77,6 +91,23 @@ mod tests {
         let unordered: BTreeSet<(u32, u32)> =
             pairs.iter().map(|(a, b)| (*a.min(b), *a.max(b))).collect();
         assert_eq!((pairs.len(), unordered.len()), (10, 10));
+    }
+
+    #[test]
+    fn the_parts_together_have_each_pair_once() {
+        let mut rng = StdRng::seed_from_u64(1);
+        let mut pairs = Vec::new();
+        for part in ["1/3", "2/3", "3/3"] {
+            let part: Pairs = part.parse().unwrap();
+            pairs.extend(part.choose(&[1, 2, 3, 4, 6], &mut rng));
+        }
+        let unordered: BTreeSet<(u32, u32)> =
+            pairs.iter().map(|(a, b)| (*a.min(b), *a.max(b))).collect();
+        assert_eq!((pairs.len(), unordered.len()), (10, 10));
+        for part in ["0/3", "4/3", "1/0"] {
+            let error = part.parse::<Pairs>().unwrap_err().to_string();
+            assert!(error.starts_with("there is no part"), "{error}");
+        }
     }
 
     #[test]
