@@ -8,9 +8,9 @@ SHELL := /bin/bash
 export PATH := $(or $(CARGO_HOME),$(HOME)/.cargo)/bin:$(PATH)
 CARGO_FLAGS := --release --locked --config .cargo/quick.toml
 TEST_FLAGS := $(CARGO_FLAGS) --config .cargo/test.toml --workspace --no-fail-fast
-TEST = scripts/test.sh $(if $(ARGS),,--all) $(TEST_FLAGS) $(ARGS)
+SIM_FLAGS := $(CARGO_FLAGS) --config .cargo/sim.toml -p chaos-sim
 
-SIM := scripts/build.sh run $(CARGO_FLAGS) --config .cargo/sim.toml -p chaos-sim --
+SIM := scripts/build.sh run $(SIM_FLAGS) --
 SEEDS := 100
 
 .PHONY: build up dist test test-slow test-arm test-clients test-dist test-hardware
@@ -28,9 +28,10 @@ up: build
 dist: setup
 	scripts/dist.sh $(TARGET)
 
-# ARGS go to `cargo test`: make test ARGS="--test s3", make test ARGS="--lib path::"
-test: setup
-	$(TEST)
+# tests/suites.txt divides the tests between these two. ARGS go to `cargo test`, and choose among all
+# tests: make test ARGS="--test s3", make test ARGS="--lib path::"
+test test-slow: setup
+	scripts/test.sh $(if $(ARGS),,--suite $@) $(TEST_FLAGS) $(ARGS)
 
 # Installs real S3 clients and Vault outside the checkout, and tests them against `enfilade up`.
 # ARGS go to pytest: make test-clients ARGS="-k parquet"
@@ -61,33 +62,12 @@ sim: setup
 sim-bugs: setup
 	$(SIM) bugs $(ARGS)
 
-# Runs the tests with the long sequences and seed counts that are too slow for `make test`, then the
-# chaos scenarios on real processes: killing every pair of replica holders once and all processes
-# ten times; fifty power cuts on a file system that drops unsynced writes; 512 concurrent clients;
-# growing and shrinking under load, measuring the impact on clients; gray failures; a faulty tier;
-# re-encoding; and ageing. FROM adds a rolling upgrade from an older binary: make soak FROM=/path/to/enfilade
-soak: TEST_FLAGS += --config .cargo/soak.toml
+# Runs the stages in scripts/soak-stages.sh that have not passed on this tree. ARGS go to
+# scripts/soak.sh: make soak ARGS=--list, make soak ARGS="growth sim". SEED chooses other seeds, and
+# FROM adds a rolling upgrade from an older binary: make soak FROM=/path/to/enfilade
 soak: setup
-	@seed=$${PROPTEST_RNG_SEED:-$$RANDOM}; echo "PROPTEST_RNG_SEED=$$seed"; \
-	  ENFILADE_SOAK=1 PROPTEST_RNG_SEED=$$seed $(TEST)
-	scripts/build.sh build $(CARGO_FLAGS)
-	cargo run $(CARGO_FLAGS) -p chaos -- run enclosure-loss --pairs all
-	cargo run $(CARGO_FLAGS) -p chaos -- run power-loss --rounds 10
-	cargo run $(CARGO_FLAGS) -p chaos -- run power-cut --cuts 50
-	cargo run $(CARGO_FLAGS) -p chaos -- run memory
-	cargo run $(CARGO_FLAGS) -p chaos -- run growth
-	cargo run $(CARGO_FLAGS) -p chaos -- run pace
-	cargo run $(CARGO_FLAGS) -p chaos -- run qos
-	cargo run $(CARGO_FLAGS) -p chaos -- run blocked-data-port
-	cargo run $(CARGO_FLAGS) -p chaos -- run unreachable-leader
-	cargo run $(CARGO_FLAGS) -p chaos -- run isolated-gateway
-	cargo run $(CARGO_FLAGS) -p chaos -- run killed-leader
-	cargo run $(CARGO_FLAGS) -p chaos -- run stalled-shutdown
-	cargo run $(CARGO_FLAGS) -p chaos -- run lost-metadata
-	cargo run $(CARGO_FLAGS) -p chaos -- run tiering --rounds 6
-	cargo run $(CARGO_FLAGS) -p chaos -- run reencode
-	cargo run $(CARGO_FLAGS) -p chaos -- run ageing
-	$(if $(FROM),cargo run $(CARGO_FLAGS) -p chaos -- run rolling-upgrade --from "$(FROM)")
+	@CARGO_FLAGS="$(CARGO_FLAGS)" TEST_FLAGS="$(TEST_FLAGS)" SIM_FLAGS="$(SIM_FLAGS)" \
+	  scripts/soak.sh $(ARGS)
 
 # Installs MinIO outside the checkout, and compares the two servers in six processes, in plaintext
 # and with TLS. ARGS go to scripts/bench-minio.py: make bench ARGS="--rounds 1 --cases get-10MiB"

@@ -13,6 +13,7 @@ shellcheck scripts/capabilities.sh tests/clients/host.sh tests/hardware/*.sh
 shellcheck fuzz/rustc.sh scripts/{bench,build,fuzz,lint}.sh scripts/s3-test-users \
   scripts/test-{arm,clients,hardware}.sh scripts/test.sh scripts/tools.sh \
   third_party/bindgen-prebuilt/src/unity-cxx.sh
+shellcheck scripts/{soak,soak-stages}.sh .ci/run
 shellcheck packaging/deb/{postinst,postrm,prerm} scripts/{dist,notices,package,test-dist}.sh
 ruff check --no-cache --line-length 100 scripts tests
 ruff format --no-cache --line-length 100 --check scripts/*.py tests/{clients,hardware}/*.py

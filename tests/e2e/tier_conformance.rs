@@ -1,6 +1,6 @@
 //! The conformance suite of tiers: first the client alone, then a cluster that uses the tier.
 //!
-//! `make test` runs it on a folder, a second cluster and a mock of Google Cloud Storage.
+//! `make test-slow` runs it on a folder, a second cluster and a mock of Google Cloud Storage.
 //! `tests/clients/test_tiers.py` runs it on MinIO and Azurite, through [`TARGET`].
 
 use std::collections::BTreeSet;

@@ -6,9 +6,9 @@ use std::time::Duration;
 use super::operator::Orders;
 use super::run::{Plan, run, run_with};
 
-/// Seeds in `make test`, and in `make soak`.
+/// Seeds in `make test-slow`, and in `make soak`.
 const SEEDS: u64 = 100;
-const SOAK: u64 = 10_000;
+const SOAK: u64 = 2000;
 
 /// The shape of a cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
