@@ -4,7 +4,8 @@
 //! needed to bring every drive near it. It first places lost and draining members, least redundant
 //! volumes first, then fixes spread violations, then moves shards from overfull to underfull
 //! drives. Each shard moves at most once, directly to its final drive. The summary includes a lower
-//! bound on what any scheme must move.
+//! bound on what any scheme must move. Only a repair or a drain may weaken a volume, and only if no
+//! better drive has room.
 //!
 //! # For the executor
 //! - Seal the volumes in [`Plan::seals`] first; only sealed volumes move (PROTOCOLS 12).
@@ -21,11 +22,13 @@
 //!   empty plan. Treat in-flight moves as complete: pass their volumes with the member at its
 //!   target.
 
+mod deadlock;
 pub(crate) mod finish;
 pub(crate) mod level;
 mod moves;
 mod passes;
 pub mod pools;
+mod protection;
 mod refuse;
 mod shrink;
 pub(crate) mod sites;
@@ -49,6 +52,8 @@ use crate::topology::Topology;
 use crate::volume::Volume;
 
 pub use self::level::EVEN_PERCENT;
+#[doc(hidden)]
+pub use self::protection::Exposure;
 pub use self::refuse::Refusal;
 pub use self::state::MOVE_LIMIT_PERCENT;
 
@@ -217,12 +222,17 @@ fn plan_for<V: Borrow<Volume>>(
         false => balance(&mut state, &used, input.seed),
     };
 
+    let mut moves = moves::of(&sites, &state.table);
+    let planned = state.moved();
+    deadlock::drop_cycles(&mut state, &used, &mut moves);
+    let bound_bytes = bound_bytes.saturating_sub(planned - state.moved());
+    let moves: Vec<Move> = moves.into_iter().map(|(_, step)| step).collect();
+
     let unmet_bytes = state.unmet();
     let State {
         table, used: after, ..
     } = state;
     let look = Snapshot::of(&sites, &table, &after, false);
-    let moves = moves::of(&sites, &table);
     let bytes = |rebuilt: bool| -> u64 {
         let counted = moves.iter().filter(|step| !rebuilt || step.is_rebuild());
         counted.map(|step| step.bytes).sum()

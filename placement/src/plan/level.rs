@@ -7,11 +7,15 @@
 //! With equal shard sizes, the target is reachable to within one shard per drive. Each volume is a
 //! source whose members flow through limited chains and enclosures to drives. The targets define a
 //! feasible fractional flow, so an integral one exists too.
+//!
+//! The limits follow from the hardware alone, never from free space. The targets are only aims: a
+//! drive stays off its target if reaching it would [weaken a volume](super::protection).
 
 use super::sites::{Role, Sites};
 use super::state::MOVE_LIMIT_PERCENT;
 use super::table::Table;
 use crate::choose::FILL_LIMIT_PERCENT;
+use crate::intent::enclosures_survived;
 use crate::profile::Profile;
 
 /// The tolerance around a drive's target, in percent of the target, if that exceeds one shard.
@@ -26,6 +30,8 @@ pub(crate) struct Limits {
     pub(crate) chain: usize,
     /// Members of a volume.
     pub(crate) width: usize,
+    /// The lost enclosures that a volume survives with the best spread.
+    pub(crate) survived: usize,
 }
 
 impl Limits {
@@ -64,21 +70,21 @@ pub(crate) fn goal(sites: &Sites, table: &Table, used: &[u64], vacant: u64) -> G
     let stays = |drive: &usize| sites.role[*drive] == Role::Stays;
     let frozen: u64 = (0..used.len()).filter(stays).map(|d| used[d]).sum();
     let total = used.iter().sum::<u64>().saturating_add(vacant) - frozen;
-    let mut limits: Vec<Limits> = table.profiles.iter().map(|p| best(sites, *p)).collect();
+    let limits: Vec<Limits> = table.profiles.iter().map(|p| best(sites, *p)).collect();
     let whole = table.shard_bytes_all();
-    let mut keeps_excess = false;
-    let mut caps = caps(sites, used, whole, &sums, &limits, keeps_excess);
-    // If the data does not fit, relax the spread limit that is the constraint.
+    let mut caps = caps(sites, used, whole, &sums, &limits, false);
+    if caps.room(sites, true) < total {
+        caps = self::caps(sites, used, whole, &sums, &limits, true);
+    }
+    // Data that still does not fit is beyond the limits already, or must be put there by a repair
+    // or a drain. The targets make room for it.
+    let mut relaxed = limits.clone();
     while caps.room(sites, true) < total {
         let of_chains = caps.room(sites, false) >= total;
-        // Overfull drives are no reason to let the loss of one enclosure lose data.
-        let is_last_safe = |(limits, profile): (&Limits, &Profile)| limits.enclosure == profile.m();
-        if !keeps_excess && !of_chains && limits.iter().zip(&table.profiles).any(is_last_safe) {
-            keeps_excess = true;
-        } else if !relax(&mut limits, of_chains) {
+        if !relax(&mut relaxed, of_chains) {
             break;
         }
-        caps = self::caps(sites, used, whole, &sums, &limits, keeps_excess);
+        caps = self::caps(sites, used, whole, &sums, &relaxed, true);
     }
     let overflow = total.saturating_sub(caps.room(sites, true));
     let mut target = share_out(sites, &caps, total - overflow);
@@ -144,7 +150,7 @@ fn tolerance(sites: &Sites, table: &Table, target: &[u64]) -> (Vec<u64>, Vec<u64
 }
 
 /// The tightest achievable limits on members per enclosure and per chain.
-fn best(sites: &Sites, profile: Profile) -> Limits {
+pub(super) fn best(sites: &Sites, profile: Profile) -> Limits {
     let stays = |drive: &&u32| !sites.must_go(**drive);
     let count = |drives: &Vec<u32>| drives.iter().filter(stays).count();
     let free: Vec<usize> = sites.drives_in.iter().map(count).collect();
@@ -167,6 +173,7 @@ fn best(sites: &Sites, profile: Profile) -> Limits {
         enclosure: members.iter().copied().max().unwrap_or(0).max(1),
         chain: in_chain.iter().copied().max().unwrap_or(0).max(share),
         width: profile.width(),
+        survived: enclosures_survived(profile.m(), members),
     }
 }
 

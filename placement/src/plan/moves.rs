@@ -3,15 +3,20 @@
 //! The plan decides only which drives hold a volume. This module pairs members with their new
 //! drives, within an enclosure if possible, and otherwise within a chain. An enclosure therefore
 //! either loses or gains members of a volume, never both, and no subset or order of the moves gives
-//! a domain more members than it has before or after the whole plan.
+//! a domain more members than it has before or after the whole plan. Members of the fullest
+//! enclosures are paired with the fullest targets, so that no move adds a concentration which only
+//! another move makes up for.
+
+use std::cmp::Reverse;
 
 use super::sites::{Role, Sites, VACANT};
 use super::table::Table;
 use super::{Move, Reason};
 
 /// The moves by urgency. Within one urgency, every drive gets its first before any its second.
-pub(crate) fn of(sites: &Sites, table: &Table) -> Vec<Move> {
-    let mut moves: Vec<(Reason, usize, u32, Move)> = Vec::new();
+/// Each comes with the index of its volume.
+pub(crate) fn of(sites: &Sites, table: &Table) -> Vec<(usize, Move)> {
+    let mut moves: Vec<(Reason, usize, u32, (usize, Move))> = Vec::new();
     let mut turn = vec![0u32; sites.len()];
     for volume in 0..table.len() {
         let width = table.members(volume).len();
@@ -40,7 +45,7 @@ pub(crate) fn of(sites: &Sites, table: &Table) -> Vec<Move> {
                 reason,
             };
             let spare = if reason == Reason::Repair { spare } else { 0 };
-            moves.push((reason, spare, *turns, step));
+            moves.push((reason, spare, *turns, (volume, step)));
         }
     }
     moves.sort_by_key(|(reason, spare, turn, _)| (*reason, *spare, *turn));
@@ -62,6 +67,11 @@ fn pairs(
     let chain = |enclosure: u32| sites.chain(enclosure);
     let mut pairs = Vec::with_capacity(members.len());
     for level in 0..3 {
+        if level == 1 {
+            let before = table.origins(volume);
+            fullest_first(sites, before, &mut members, |member| before[member]);
+            fullest_first(sites, table.members(volume), &mut drives, |drive| drive);
+        }
         members.retain(|member| {
             let found = drives.iter().position(|to| {
                 let (from, to) = (origin(*member), sites.enclosure(*to));
@@ -72,11 +82,24 @@ fn pairs(
                 }
             });
             let Some(index) = found else { return true };
-            pairs.push((*member, drives.swap_remove(index)));
+            pairs.push((*member, drives.remove(index)));
             false
         });
     }
     pairs
+}
+
+/// Orders `items` as if their drives left `all` one by one, each from the fullest enclosure.
+fn fullest_first<T: Copy>(sites: &Sites, all: &[u32], items: &mut [T], drive: impl Fn(T) -> u32) {
+    let enclosure = |drive: u32| (drive != VACANT).then(|| sites.enclosure(drive));
+    for done in 0..items.len().saturating_sub(1) {
+        let (gone, rest) = items.split_at_mut(done);
+        rest.sort_by_key(|item| {
+            let is_beside = |other: u32| enclosure(other) == enclosure(drive(*item));
+            let members = all.iter().filter(|other| is_beside(**other)).count();
+            Reverse(members - gone.iter().filter(|one| is_beside(drive(**one))).count())
+        });
+    }
 }
 
 fn reason(sites: &Sites, table: &Table, volume: usize, member: usize, to: u32) -> Reason {

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use super::sites::Role;
+use super::sites::{Role, VACANT};
 use super::state::{Rule, SourceDomain, State};
 use crate::choose::FILL_LIMIT_PERCENT;
 use crate::seed::SplitMix64;
@@ -121,7 +121,10 @@ fn anywhere(state: &State<'_>, volume: usize, place: u32) -> Option<u32> {
             }
         }
     }
-    state.target(place, i64::MIN, Rule::Any, SourceDomain::Drive)
+    // A worse place is better than none.
+    let target = |rule| state.target(place, i64::MIN, rule, SourceDomain::Drive);
+    target(Rule::Any)?;
+    (0..state.limits(volume).width).find_map(|near| target(Rule::Beside(near)))
 }
 
 /// Moves members that exceed the limit of a drive, an enclosure or a chain.
@@ -144,6 +147,9 @@ fn crowd(state: &State<'_>, volume: usize) -> Vec<(u32, SourceDomain)> {
     let sites = state.sites;
     let limits = state.limits(volume);
     let members = state.table.members(volume);
+    let company = |drive: u32| state.company(volume, drive, drive);
+    let fullest = state.staying(volume, VACANT).map(|d| company(d).0).max();
+    let fullest = fullest.filter(|_| state.is_concentrated(volume));
     let mut crowd: Vec<(u32, SourceDomain)> = Vec::new();
     for (member, drive) in members.iter().enumerate() {
         if !matches!(sites.role(*drive), Role::Takes | Role::Gives) {
@@ -151,17 +157,25 @@ fn crowd(state: &State<'_>, volume: usize) -> Vec<(u32, SourceDomain)> {
         }
         let enclosure = sites.enclosure(*drive);
         let chain = sites.chain(enclosure);
-        let (near, far) = state.company(volume, *drive, *drive);
+        let (near, far) = company(*drive);
         let doubled = members.iter().filter(|other| *other == drive).count() > 1;
-        let leave = match () {
-            () if far >= limits.chain(sites, chain) => SourceDomain::Chain(chain),
-            () if near >= limits.enclosure => SourceDomain::Enclosure(enclosure),
-            () if doubled => SourceDomain::Drive,
-            () => continue,
-        };
-        crowd.push((state.table.place(volume, member), leave));
+        let excesses = [
+            (
+                far >= limits.chain(sites, chain),
+                SourceDomain::Chain(chain),
+            ),
+            (
+                near >= limits.enclosure || Some(near) == fullest,
+                SourceDomain::Enclosure(enclosure),
+            ),
+            (doubled, SourceDomain::Drive),
+        ];
+        let place = state.table.place(volume, member);
+        for (exceeds, leave) in excesses {
+            crowd.extend(exceeds.then_some((place, leave)));
+        }
     }
-    crowd.sort_unstable_by_key(|(place, _)| {
+    crowd.sort_by_key(|(place, _)| {
         // Redirecting a member that already moves is free.
         let stays = !state.table.is_moving(*place);
         (stays, state.lacks(state.table.drive(*place)), *place)
@@ -172,7 +186,11 @@ fn crowd(state: &State<'_>, volume: usize) -> Vec<(u32, SourceDomain)> {
 /// The first of these members that can move, and its target.
 fn out_of(state: &State<'_>, crowd: Vec<(u32, SourceDomain)>) -> Option<(u32, u32)> {
     crowd.into_iter().find_map(|(place, leave)| {
-        let to = state.target(place, i64::MIN, Rule::Limits, leave)?;
+        let rule = match leave {
+            SourceDomain::Drive => Rule::Limits,
+            SourceDomain::Enclosure(_) | SourceDomain::Chain(_) => Rule::Relieves,
+        };
+        let to = state.target(place, i64::MIN, rule, leave)?;
         Some((place, to))
     })
 }

@@ -9,12 +9,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::protection::Exposure;
 use super::sites::Sites;
 use super::table::Table;
 use super::{Aim, Input, MOVE_LIMIT_PERCENT, Move, Plan, Summary, Violations, fill_range, spread};
 use crate::choose::is_below_fill_limit;
-use crate::ids::{DriveId, EnclosureId, VolumeId};
-use crate::intent::enclosures_survived;
+use crate::ids::{DriveId, VolumeId};
 use crate::pool::PoolId;
 use crate::topology::{DriveState, Topology};
 use crate::volume::{Volume, VolumeState};
@@ -223,10 +223,10 @@ impl<I: IntoIterator<Item = Volume>, F: Fn() -> I> PoolPlanner<'_, F> {
             moves.iter().copied().partition(is_required);
         let (optional, mut weakened) = (Targets::new(&optional), BTreeSet::new());
         for mut volume in self.after(&required) {
-            let before = Tolerance::of(self.input.topology, &volume);
+            let before = Exposure::of(self.input.topology, &volume);
             if optional.apply(&mut volume) {
-                let after = Tolerance::of(self.input.topology, &volume);
-                if after.enclosures < before.enclosures || before.chain && !after.chain {
+                let after = Exposure::of(self.input.topology, &volume);
+                if after.survives_less(before, volume.profile.m()) {
                     weakened.insert(volume.id);
                 }
             }
@@ -285,30 +285,6 @@ impl Targets {
             }
         }
         moves
-    }
-}
-
-/// The failures that a volume survives.
-struct Tolerance {
-    /// The number of arbitrary enclosures.
-    enclosures: usize,
-    /// Whether it survives any cut of a chain.
-    chain: bool,
-}
-
-impl Tolerance {
-    fn of(topology: &Topology, volume: &Volume) -> Self {
-        let mut members = BTreeMap::<EnclosureId, usize>::new();
-        for (_, drive) in volume.present() {
-            if let Some(enclosure) = topology.enclosure_of(drive) {
-                *members.entry(enclosure.id).or_default() += 1;
-            }
-        }
-        let m = volume.profile.m();
-        Self {
-            enclosures: enclosures_survived(m, members.into_values()),
-            chain: crate::spread::spread(topology, &volume.members).chain <= m,
-        }
     }
 }
 

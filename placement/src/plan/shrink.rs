@@ -244,31 +244,9 @@ impl<'a, 'b> Search<'a, 'b> {
         if self.was_on(change, to) {
             return matches!(state.sites.role(to), Role::Takes | Role::Gives)
                 && state.table.place_on(change.volume, to).is_none()
-                && state.keeps(place, to, Rule::Limits)
-                && !self.exposes(change);
+                && state.keeps(place, to, Rule::Limits);
         }
-        state.may_go(place, to, Rule::Limits)
-            && self.bytes(change) <= self.room[to as usize]
-            && !self.exposes(change)
-    }
-
-    /// Whether the change lets one fault take more members than the volume tolerates, and more than
-    /// it would originally or now. Limits allow this when they were relaxed for lack of space.
-    fn exposes(&self, change: Change) -> bool {
-        let (table, sites) = (&self.state.table, self.state.sites);
-        let company = |drive| self.state.company(change.volume, drive, change.from);
-        let (here, there) = (company(change.from), company(change.to));
-        let m = table.profile_of(change.volume).m();
-        let origins = table.origins(change.volume).iter();
-        let first = origins.filter(|drive| !sites.must_go(**drive));
-        let first = first.map(|drive| sites.enclosure(*drive));
-        let enclosure = sites.enclosure(change.to);
-        let chain = sites.chain(enclosure);
-        let near = first.clone().filter(|one| *one == enclosure).count();
-        let far = first.filter(|one| sites.chain(*one) == chain).count();
-        let worse = |here, there, first: usize| there > here && there >= m.max(first);
-        worse(here.0, there.0, near)
-            || (!sites.closed[chain as usize] && worse(here.1, there.1, far))
+        state.may_go(place, to, Rule::Limits) && self.bytes(change) <= self.room[to as usize]
     }
 
     fn was_on(&self, change: Change, drive: u32) -> bool {

@@ -18,10 +18,15 @@ pub(crate) enum Rule {
     Better,
     /// As [`Rule::Better`], or the spread stays as good as it is.
     Keep,
-    /// The limits hold, and the target's enclosure has at most this many members.
+    /// For a member that must move: the limits hold, and the target's enclosure has at most this
+    /// many members.
     Near(usize),
     /// The limits hold.
     Limits,
+    /// The volume comes closer to its limits.
+    Relieves,
+    /// The target's enclosure has at most this many members, whatever the limits.
+    Beside(usize),
     /// Any drive that holds no other member of the volume.
     Any,
 }
@@ -154,7 +159,13 @@ impl<'a> State<'a> {
             let members = self.table.members(*volume);
             let worst = tally.worst(members, |drive| !self.sites.must_go(drive));
             let doubled = worst.enclosure > 1 && is_doubled(members);
-            doubled || worst.enclosure > limits.enclosure || worst.chain > limits.chain
+            let m = self.table.profile_of(*volume).m();
+            // Spares most volumes the exact count.
+            let may_survive_less = worst.enclosure * limits.survived > m;
+            doubled
+                || worst.enclosure > limits.enclosure
+                || worst.chain > limits.chain
+                || (may_survive_less && self.is_concentrated(*volume))
         };
         (0..self.table.len())
             .filter(|volume| is_crowded(volume))
@@ -180,7 +191,7 @@ impl<'a> State<'a> {
     }
 
     /// Members of a volume that stay, except one.
-    fn staying(&self, volume: usize, except: u32) -> impl Iterator<Item = u32> {
+    pub(super) fn staying(&self, volume: usize, except: u32) -> impl Iterator<Item = u32> {
         let members = self.table.members(volume).iter().copied();
         let there = members.filter(move |drive| *drive != VACANT && *drive != except);
         there.filter(|drive| !self.sites.must_go(*drive))
@@ -224,21 +235,31 @@ impl<'a> State<'a> {
         }
         let limits = self.limits(volume);
         let there = self.company(volume, to, from);
-        let chain = self.sites.chain(self.sites.enclosure(to));
-        if there.0 >= limits.enclosure || there.1 >= limits.chain(self.sites, chain) {
-            // A move within a domain that is already over its limit makes nothing worse.
-            return self.crowding(place, to).is_some();
+        if let Rule::Beside(most) = rule {
+            return there.0 <= most;
         }
+        let chain = self.sites.chain(self.sites.enclosure(to));
+        let is_over = there.0 >= limits.enclosure || there.1 >= limits.chain(self.sites, chain);
+        if let Rule::Near(most) = rule {
+            return !is_over
+                && there.0 <= most
+                && (there.0 == 0 || !self.would_concentrate(place, to));
+        }
+        let Some(crowding) = self.crowding(place, to) else {
+            return false;
+        };
+        let here = || self.company(volume, from, from);
         match rule {
-            Rule::Limits | Rule::Any => true,
-            Rule::Near(most) => there.0 <= most,
-            Rule::Keep => !self.is_stay(place) || there <= self.company(volume, from, from),
-            Rule::Better => self.is_stay(place) && there < self.company(volume, from, from),
+            Rule::Relieves => crowding < 0 || there.0 < here().0,
+            // A move within a domain that is already over its limit makes nothing worse.
+            Rule::Keep => is_over || there <= here(),
+            Rule::Better => is_over || there < here(),
+            Rule::Limits | Rule::Near(_) | Rule::Beside(_) | Rule::Any => true,
         }
     }
 
     /// The change in the number of members above domain limits; `None` if the move would increase
-    /// it for enclosures or for chains.
+    /// it for enclosures or for chains, or weaken the volume. Every optional move must pass this.
     pub(crate) fn crowding(&self, place: u32, to: u32) -> Option<i32> {
         let (volume, _) = self.table.at(place);
         let from = self.table.drive(place);
@@ -264,7 +285,7 @@ impl<'a> State<'a> {
                 here.1 >= limits.chain(self.sites, left),
             ),
         };
-        (near <= 0 && far <= 0).then_some(near + far)
+        (near <= 0 && far <= 0 && !self.weakens(place, to, here, there)).then_some(near + far)
     }
 
     /// Whether the member at a place is on a drive that it need not leave.

@@ -18,6 +18,15 @@ fn profile(k: u8, m: u8) -> Profile {
 /// Makes plans, checks what every plan must be, and carries them out until nothing is left to do:
 /// where drives are nearly full, the room for some moves is made by others. Returns the sum.
 fn settle(world: &mut World, what: &str) -> Summary {
+    settle_unless(world, what, |_, _| false)
+}
+
+/// Like [`settle`]. A plan that `is_restricted` need not reach the targets or be near its bound.
+fn settle_unless(
+    world: &mut World,
+    what: &str,
+    is_restricted: fn(&World, &Plan) -> bool,
+) -> Summary {
     let mut sum: Option<Summary> = None;
     for round in 1.. {
         let plan = world.plan();
@@ -25,9 +34,10 @@ fn settle(world: &mut World, what: &str) -> Summary {
         let what = format!("{what}, plan {round}: {summary:?}");
         assert_eq!(summary.overflow_bytes, 0, "{what}");
         assert_eq!(summary.unplaced, 0, "{what}");
-        assert_eq!(summary.unmet_bytes, 0, "{what}");
         let (moved, bound) = (summary.moved_bytes, summary.bound_bytes);
-        assert!(bound <= moved && moved * 100 <= bound * 105, "{what}");
+        assert!(bound <= moved, "{what}");
+        let is_ideal = summary.unmet_bytes == 0 && moved * 100 <= bound * 105;
+        assert!(is_ideal || is_restricted(world, &plan), "{what}");
         redundancy_never_falls(world, &plan);
         every_move_finds_room(world, &plan);
         world.apply(&plan);
@@ -375,6 +385,8 @@ fn too_little_room_is_told_and_not_overfilled() {
 fn growth(profile: Profile, steps: u32, chains: u32, seed: u64, shard: u64) {
     let mut world = World::new(profile, shard, seed);
     let mut random = crate::seed::SplitMix64::new(seed ^ 1);
+    let settle =
+        |world: &mut World, what: &str| settle_unless(world, what, protection::outranks_balance);
     for step in 1..=steps {
         let drives = 6 + u32::try_from(random.below(3)).unwrap() * 3;
         let capacity = DRIVE / 2 * (1 + u64::try_from(random.below(3)).unwrap());
@@ -535,6 +547,7 @@ fn a_gone_drive_waits_when_it_is_said_to() {
 }
 
 mod mixed;
+mod protection;
 mod urgent;
 
 #[test]

@@ -64,7 +64,7 @@ pub(crate) struct MoveScheduler {
     planned: Option<(Duration, u64)>,
     /// Whether the last plan used estimates for sizes that were about to be reported.
     provisional: bool,
-    /// Whether the last survey found space short, or could only estimate it.
+    /// Whether the last survey found space short, or could not rule that out.
     short_of_space: bool,
     /// The bytes that each drive used at the last survey, without its dead data.
     pub(super) occupied: BTreeMap<DriveId, u64>,
@@ -188,7 +188,10 @@ impl MoveScheduler {
         let is_recent = |at: Duration| scene.now.saturating_sub(at) < SIZES_WITHIN;
         let listening = scene.sizes.lock().since().is_some_and(is_recent);
         self.provisional = survey.has_estimates && listening;
-        self.short_of_space = survey.shortfall > 0 || survey.has_estimates;
+        // Volumes that the plan leaves concentrated may be waiting for room.
+        let left = survey.plan.summary.violations.1;
+        let may_spread = left.enclosure + left.chain > 0;
+        self.short_of_space = survey.shortfall > 0 || survey.has_estimates || may_spread;
     }
 
     /// Sealed volumes that may be reopened instead of opening new ones (PROTOCOLS 14). Empty while

@@ -182,3 +182,22 @@ async fn a_new_leader_does_not_rebalance_until_it_has_heard_the_sizes() {
     leader.run(|_, _| SHARD).await;
     assert!(leader.flipped > 0);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_weakened_volume_is_spread_when_room_appears_without_a_change_of_the_root_state() {
+    let mut leader = Leader::new(6, 0).await;
+    let members = [100, 101, 200, 300, 400, 500].map(|id| Some(DriveId::new(id)));
+    leader.add_volume_on(members.into()).await;
+    leader.hear_sizes(|_, _| SHARD).await;
+    leader.hear_usage(|_, _| SHARD, 0).await;
+    // Other files fill the only enclosure without a member.
+    let (_, beat) = leader.beats.get_mut(&EnclosureId::new(6)).unwrap();
+    beat.drives.iter_mut().for_each(|drive| drive.used = LIMIT);
+    for _ in 0..20 {
+        leader.turn().await;
+    }
+    assert_eq!(leader.flipped, 0);
+    leader.run(|_, _| SHARD).await;
+    let drives = leader.shards().await.into_keys();
+    assert!(drives.map(|drive| drive.get() / 100).eq(1..=6));
+}
