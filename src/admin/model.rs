@@ -285,6 +285,9 @@ pub struct Volumes {
     pub in_doubt: usize,
     /// Volumes that span fewer failure domains than their profile requires.
     pub violations: usize,
+    /// Those of `violations` that the hardware could spread better, if it all worked and had room.
+    #[serde(default)]
+    pub weakened: usize,
 }
 
 /// Missing shards and the ledger's total (PROTOCOLS 22).

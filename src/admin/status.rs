@@ -15,6 +15,7 @@ mod stripes;
 pub(super) mod tally;
 pub(super) mod unreported;
 mod verdict;
+pub(super) mod weakened;
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -132,7 +133,7 @@ pub(crate) fn build(facts: &Facts, processes: &[model::Process]) -> model::Statu
         chains: chains(&facts.view),
         enclosures: enclosures(facts, &effective.topology, &spaces, processes),
         drives: drives(facts, &effective, &reports),
-        volumes: volumes(&facts.tally, &stripes),
+        volumes: volumes(facts, &stripes),
         missing: missing(facts),
         durability: durability::durability(
             &effective,
@@ -331,7 +332,8 @@ fn drives(facts: &Facts, view: &RootView, reports: &DriveReports<'_>) -> model::
     drives
 }
 
-fn volumes(tally: &Tally, stripes: &Stripes) -> model::Volumes {
+fn volumes(facts: &Facts, stripes: &Stripes) -> model::Volumes {
+    let tally = &facts.tally;
     let by_state = tally.by_state.iter();
     model::Volumes {
         total: tally.live(),
@@ -345,6 +347,7 @@ fn volumes(tally: &Tally, stripes: &Stripes) -> model::Volumes {
         partly_unreadable: stripes.unreadable,
         in_doubt: stripes.in_doubt,
         violations: tally.violations,
+        weakened: weakened::count(facts),
     }
 }
 

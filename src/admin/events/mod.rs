@@ -19,8 +19,10 @@ use tokio::sync::Mutex;
 
 use self::changes::Snapshot;
 use crate::api::routes::Admin;
+use crate::model::Status;
 use crate::model::events::EventSeverity::{Error, Info, Warning};
 use crate::model::events::{Event, EventQuery, EventSeverity};
+use crate::status::weakened;
 
 /// The older file and the current one. Each has a line of JSON for each event.
 const FILES: [&str; 2] = ["events.1.jsonl", "events.jsonl"];
@@ -149,6 +151,7 @@ fn append(folder: &Path, events: &[Event]) -> io::Result<()> {
 /// Records the changes of the cluster. Enclosures without a root replica leave that to the others.
 pub(crate) async fn follow(admin: Weak<Admin>, env: Env) {
     let (mut last, mut had_quorum) = (None::<Snapshot>, None);
+    let mut had_weakened = false;
     loop {
         env.clock.sleep(PERIOD).await;
         let Some(admin) = admin.upgrade() else {
@@ -171,6 +174,12 @@ pub(crate) async fn follow(admin: Weak<Admin>, env: Env) {
             }
             last = Some(new);
         }
+        // The root state lacks the sealed volumes. Its leader counts them for the status.
+        if let Some(status) = admin.monitor.status()
+            && let Some(event) = weakening(&mut had_weakened, &status, env.clock.wall_ms())
+        {
+            log.append(vec![event]).await;
+        }
         let has_quorum = admin.monitor.is_confirmed();
         match (
             records && had_quorum.replace(has_quorum) == Some(!has_quorum),
@@ -187,6 +196,25 @@ pub(crate) async fn follow(admin: Weak<Admin>, env: Env) {
             (false, _) => {}
         }
     }
+}
+
+/// The event of the first weakened volume, or of the last one's recovery. Updates `had_weakened`.
+fn weakening(had_weakened: &mut bool, status: &Status, time_ms: u64) -> Option<Event> {
+    let count = status.volumes.weakened;
+    if !status.metadata || *had_weakened == (count > 0) {
+        return None;
+    }
+    *had_weakened = count > 0;
+    let (severity, message) = match count {
+        0 => (Info, "the cluster has no more weakened volumes".to_owned()),
+        _ => (Warning, weakened::describe(count)),
+    };
+    Some(Event {
+        time_ms,
+        severity,
+        subject: "cluster".to_owned(),
+        message,
+    })
 }
 
 /// Merges the histories of processes, and keeps the newest `limit` events. What several have seen

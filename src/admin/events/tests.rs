@@ -112,3 +112,21 @@ fn a_subject_is_the_same_whatever_a_process_knows_of_it() {
         assert_eq!(merge(texts.map(history).to_vec(), 9).len(), 2, "{subject}");
     }
 }
+
+#[test]
+fn weakened_volumes_are_an_event_also_at_the_first_look_and_an_outage_does_not_end_it() {
+    let mut had_weakened = false;
+    let mut look = |metadata, weakened| {
+        let mut status = Status {
+            metadata,
+            ..Status::default()
+        };
+        status.volumes.weakened = weakened;
+        weakening(&mut had_weakened, &status, 0).map(|event| event.severity)
+    };
+    assert_eq!(look(true, 3), Some(Warning));
+    assert_eq!(look(true, 2), None);
+    assert_eq!(look(false, 0), None);
+    assert_eq!(look(true, 0), Some(Info));
+    assert_eq!(look(true, 0), None);
+}

@@ -67,6 +67,11 @@ fn redundancy(gauges: &Gauges, status: &Status) -> prometheus::Result<()> {
         ],
     )?;
     gauges.one(
+        "enfilade_admin_weakened_volumes",
+        "Volumes with more members in one failure domain than the topology requires",
+        volumes.weakened as f64,
+    )?;
+    gauges.one(
         "enfilade_admin_missing_shards",
         "Members of volumes that are vacant or absent",
         status.missing.shards as f64,

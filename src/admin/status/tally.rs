@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use enfilade_placement::durability::{Hardware, Layouts};
 use enfilade_placement::health::{Health, health, survival};
 use enfilade_placement::intent::enclosures_survived;
+use enfilade_placement::plan::Exposure;
 use enfilade_placement::{DriveId, PoolId, Topology, Volume, VolumeKind, VolumeState};
 
 /// Totals over volumes, evaluated against one topology.
@@ -41,6 +42,8 @@ pub(crate) struct KindTally {
     pub(crate) least_survived: Option<usize>,
     /// The bytes of their shards on each drive. Empty if they may use any drive.
     pub(crate) pooled_shards: BTreeMap<DriveId, u64>,
+    /// The volumes that span fewer failure domains than their profile requires, by exposure.
+    pub(crate) exposures: BTreeMap<Exposure, usize>,
 }
 
 impl KindTally {
@@ -51,6 +54,10 @@ impl KindTally {
             for (_, drive) in volume.present() {
                 *self.pooled_shards.entry(drive).or_default() += volume.bytes;
             }
+        }
+        if volume.violation {
+            let exposure = Exposure::of(topology, volume);
+            *self.exposures.entry(exposure).or_default() += 1;
         }
         if bytes > 0 && (volume.violation || spare < volume.profile.m()) {
             let mut members = BTreeMap::<_, usize>::new();

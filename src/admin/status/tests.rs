@@ -432,3 +432,47 @@ fn times_are_told_in_their_two_largest_units() {
     let told = [5, 65, 3_700, 90_000, 2_592_000].map(duration);
     assert_eq!(told, ["5 s", "1 min", "1 h 1 min", "1 d 1 h", "30 d 0 h"]);
 }
+
+#[test]
+fn a_volume_that_the_hardware_could_spread_is_weakened_unless_a_drain_asked_for_it() {
+    let mut facts = facts();
+    let second = Drive {
+        id: DriveId::new(7),
+        ..drive(1)
+    };
+    facts.view.topology.drives.insert(second.id, second);
+    let mut volume = with_volume(&facts, &[]).ledger_volumes.remove(0);
+    volume.members[5] = Some(DriveId::new(7));
+    volume.violation = true;
+    facts.tally = Tally::of(
+        &facts.view.topology,
+        &facts.inspection.hardware(),
+        [&volume],
+    );
+    for state in [
+        DriveState::Healthy,
+        DriveState::Full,
+        DriveState::Gone,
+        DriveState::Replaced,
+    ] {
+        facts
+            .view
+            .topology
+            .drives
+            .get_mut(&DriveId::new(6))
+            .unwrap()
+            .state = state;
+        let status = super::build(&facts, &[]);
+        assert_eq!(status.volumes.weakened, 1, "{state:?}");
+        assert!(status.warnings.contains(&weakened::describe(1)));
+        let families = metrics::gather(true, Some(&status)).unwrap();
+        let text = prometheus::TextEncoder::new()
+            .encode_to_string(&families)
+            .unwrap();
+        assert!(text.contains("\nenfilade_admin_weakened_volumes 1\n"));
+    }
+    let drained = enfilade_core::api::moves::Subject::Enclosure(EnclosureId::new(6));
+    facts.view.moves.drains.extend([drained]);
+    let volumes = super::build(&facts, &[]).volumes;
+    assert_eq!((volumes.violations, volumes.weakened), (1, 0));
+}

@@ -331,12 +331,7 @@ pub(super) fn warnings(
             ));
         }
     }
-    if status.volumes.violations > 0 {
-        let subject = counted(status.volumes.violations, "volume spans", "volumes span");
-        warnings.push(format!(
-            "{subject} fewer failure domains than the profile requires"
-        ));
-    }
+    warnings.extend(super::weakened::warnings(&status.volumes));
     if let Some(short) = durability::shortfall(&facts.view.topology, &facts.tally) {
         let (id, bytes) = (short.enclosure, ByteSize::bytes(short.bytes));
         warnings.push(format!(

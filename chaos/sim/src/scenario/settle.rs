@@ -80,6 +80,11 @@ impl Scenario {
             self.remove_lost_drives().await?;
             is_idle(ADMIN).await?;
             is_healthy(ADMIN).await?;
+            // Small drives may lack the room to spread a volume again.
+            if !self.plan.has(Item::SmallDrives) {
+                let volumes = &ADMIN.get("status").await?["volumes"];
+                ensure!(volumes["weakened"] == 0, "weakened volumes: {volumes}");
+            }
             metadata::disagreement(&folders).map_or(Ok(()), |why| Err(anyhow::Error::msg(why)))
         };
         self.until(

@@ -1,0 +1,56 @@
+//! Volumes that are spread worse than the hardware allows (PROTOCOLS 15).
+
+use enfilade_host::plural::counted;
+use enfilade_placement::plan::Exposure;
+
+use super::Facts;
+use crate::model::Volumes;
+
+/// Counts the weakened volumes. Failed hardware sets the standard until an operator drains or
+/// removes it, so that a repair onto fewer enclosures is reported.
+pub(super) fn count(facts: &Facts) -> usize {
+    let Some(catalog) = facts.catalog() else {
+        return 0;
+    };
+    let topology = &facts.view.topology;
+    let leaving = facts.view.moves.leaving(topology);
+    let mut weakened = 0;
+    for (kind, tally) in &facts.tally.kinds {
+        if tally.exposures.is_empty() {
+            continue;
+        }
+        let is_selected = |drive| catalog.admits(kind.pool, drive) && !leaving.contains(&drive);
+        let Some(least) = Exposure::least(topology, kind.profile, is_selected) else {
+            continue;
+        };
+        let worse = tally.exposures.iter().filter(|(one, _)| one.exceeds(least));
+        weakened += worse.map(|(_, count)| count).sum::<usize>();
+    }
+    weakened
+}
+
+/// The warnings about the spread of volumes.
+pub(super) fn warnings(volumes: &Volumes) -> Vec<String> {
+    let mut warnings = Vec::new();
+    if volumes.violations > 0 {
+        let subject = counted(volumes.violations, "volume spans", "volumes span");
+        warnings.push(format!(
+            "{subject} fewer failure domains than the profile requires"
+        ));
+    }
+    if volumes.weakened > 0 {
+        warnings.push(describe(volumes.weakened));
+    }
+    warnings
+}
+
+/// The text of the warning and of the event.
+pub(crate) fn describe(count: usize) -> String {
+    format!(
+        "the cluster has weakened volumes: {} more members in one enclosure or chain than the \
+         hardware requires. They are spread again when other enclosures have room; if `enfilade \
+         rebalance status` shows no moves, replace failed hardware, delete objects or add an \
+         enclosure",
+        counted(count, "volume has", "volumes have")
+    )
+}
