@@ -9,6 +9,7 @@ import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, suppress
 from pathlib import Path
+from urllib.request import urlopen
 
 import boto3
 import pytest
@@ -106,6 +107,15 @@ def test_policies_encryption_and_the_audit_log_see_the_client(site):
     key = {"Bucket": "lan", "Key": "a b+c", "SSECustomerAlgorithm": "AES256"}
     s3.put_object(**key, SSECustomerKey="k" * 32, Body=b"secret")
     assert s3.get_object(**key, SSECustomerKey="k" * 32)["Body"].read() == b"secret"
+
+
+def test_header_names_keep_their_spelling(site):
+    s3 = site.client(signature_version="s3v4")
+    s3.create_bucket(Bucket="spelled")
+    s3.put_object(Bucket="spelled", Key="k", Body=b"text")
+    url = s3.generate_presigned_url("get_object", {"Bucket": "spelled", "Key": "k"})
+    with urlopen(url, context=ssl.create_default_context(cafile=site.ca)) as response:
+        assert {"ETag", "Content-Length", "Last-Modified"} <= set(response.headers.keys())
 
 
 def test_no_request_fails_while_each_gateway_restarts(site):
