@@ -16,7 +16,7 @@ for pair in ip:iproute2 openssl:openssl python3:python3; do
 done
 [ "${#packages[@]}" -eq 0 ] || "$root/scripts/setup.sh" --packages "${packages[@]}"
 if [ -z "${ENFILADE:-}" ]; then
-  ENFILADE=$(cd "$root" && scripts/build.sh build --release --locked >&2 \
+  ENFILADE=$(cd "$root" && scripts/build.sh build --release --locked --no-default-features >&2 \
     && realpath -e "${CARGO_TARGET_DIR:-target}/release/enfilade")
 fi
 compare=("$root/scripts/bench-minio.py" --enfilade "$ENFILADE" --minio "$MINIO" "$@")

@@ -47,7 +47,7 @@ if [ -n "${RUSTFLAGS+set}" ]; then
     "hardware CRC; see docs/operations/install.md" >&2
 fi
 
-scripts/build.sh build --release --locked --no-default-features --config .cargo/dist.toml \
+scripts/build.sh build --release --locked --no-default-features \
   --bin enfilade ${target:+--target "$target"}
 
 built=${CARGO_TARGET_DIR:-target}/${target:+$target/}release

@@ -26,7 +26,7 @@ python_environment clients tests/clients/requirements.txt
 
 [ -n "${ARM_ENFILADE:-}" ] || scripts/dist.sh "$target"
 [ -n "${ARM_ENFILADE:-}" ] || scripts/arm-kernels.py
-[ -n "${ENFILADE:-}" ] || scripts/build.sh build --release --locked
+[ -n "${ENFILADE:-}" ] || scripts/build.sh build --release --locked --config .cargo/quick.toml
 ARM_ENFILADE=$(realpath -e "${ARM_ENFILADE:-$built/$target/release/enfilade}")
 ENFILADE=$(realpath -e "${ENFILADE:-$built/release/enfilade}")
 

@@ -32,7 +32,7 @@ grep -vE '^(duckdb|playwright|pyarrow)==' tests/clients/requirements.txt >"$lab/
 python_environment hardware-python "$lab/requirements.txt"
 
 [ -n "${ARM_ENFILADE:-}" ] || scripts/dist.sh "$target"
-[ -n "${ENFILADE:-}" ] || scripts/build.sh build --release --locked
+[ -n "${ENFILADE:-}" ] || scripts/build.sh build --release --locked --config .cargo/quick.toml
 ARM_ENFILADE=$(realpath -e "${ARM_ENFILADE:-$built/$target/release/enfilade}")
 ENFILADE=$(realpath -e "${ENFILADE:-$built/release/enfilade}")
 

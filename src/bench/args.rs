@@ -2,12 +2,12 @@
 
 use std::path::PathBuf;
 
-use clap::{Args, Subcommand, ValueEnum};
+use clap::{Args, Subcommand};
 use enfilade_host::layout::DATA_DEFAULT;
 use enfilade_host::parse;
+use enfilade_load::Load;
 use enfilade_placement::Profile;
 use enfilade_placement::units::ByteSize;
-use serde::Serialize;
 
 /// Subcommands of `bench`.
 #[derive(Debug, Subcommand)]
@@ -31,22 +31,6 @@ pub(crate) enum BenchCommand {
     /// payload, and every downloaded byte is compared. A failed request is not retried: it is
     /// counted, is left out of rates and latencies, and makes the exit status 1.
     S3(BenchS3Args),
-}
-
-/// The requests of one measurement of `bench s3`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum, Serialize)]
-#[serde(rename_all = "lowercase")]
-pub(crate) enum Load {
-    /// Uploads objects.
-    Put,
-    /// Downloads objects, and checks their bytes.
-    Get,
-    /// Sends 70 % downloads and 30 % uploads.
-    Mixed,
-    /// Reads the headers of objects.
-    Head,
-    /// Lists the first 1,000 objects.
-    List,
 }
 
 /// Flags of `bench s3`.

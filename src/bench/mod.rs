@@ -18,6 +18,7 @@ use std::time::Duration;
 use anyhow::Result;
 use comfy_table::{CellAlignment, Table, presets};
 use enfilade_host::os;
+use enfilade_load::noise;
 
 use crate::bench::args::BenchCommand;
 
@@ -90,18 +91,6 @@ fn measure(candidates: &mut [Candidate<'_>], rounds: u32) -> Result<Vec<f64>> {
 fn median(mut values: Vec<f64>) -> f64 {
     values.sort_by(f64::total_cmp);
     values.get(values.len() / 2).copied().unwrap_or_default()
-}
-
-/// Deterministic pseudorandom bytes (xorshift64).
-fn noise(length: usize, seed: usize) -> Vec<u8> {
-    let mut state = 0x9E37_79B9_7F4A_7C15_u64 ^ ((seed as u64 + 1) << 17);
-    let mut next = || {
-        state ^= state << 13;
-        state ^= state >> 7;
-        state ^= state << 17;
-        (state >> 32) as u8
-    };
-    (0..length).map(|_| next()).collect()
 }
 
 /// Formats a table: the first two columns are left-aligned text, the others right-aligned numbers.

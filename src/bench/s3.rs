@@ -1,7 +1,5 @@
 //! `enfilade bench s3`: creates a bucket, runs loads against it, and removes it.
 
-mod load;
-mod objects;
 mod report;
 mod target;
 
@@ -12,6 +10,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail, ensure};
 use enfilade_cli::commands::say;
 use enfilade_host::signals::StopSignals;
+use enfilade_load::{Load, Measurement, Objects, Workload};
 use enfilade_remote::RemoteError;
 use enfilade_remote::s3::S3Client;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
@@ -19,11 +18,9 @@ use http::HeaderMap;
 use indicatif::{ProgressBar, ProgressStyle};
 use tokio_util::sync::CancellationToken;
 
-use self::load::Workload;
-use self::objects::Objects;
-use self::report::{Measurement, Report};
+use self::report::Report;
 use self::target::Target;
-use crate::bench::args::{BenchS3Args, Load};
+use crate::bench::args::BenchS3Args;
 
 /// The limit of one PUT in S3.
 const SIZE_MAX: u64 = 5 << 30;
@@ -98,7 +95,8 @@ async fn measure(
         stop: stop.clone(),
     };
     for &load in args.load.iter().take_while(|_| !stop.is_cancelled()) {
-        results.extend(workload.run(load).await?);
+        let bar = progress_bar(load.name(), args.duration * 1000);
+        results.extend(workload.run(load, bar).await?);
     }
     Ok(())
 }

@@ -27,8 +27,8 @@ mod outbox;
 mod preamble;
 
 use bytes::{Bytes, BytesMut};
-use crc_fast::CrcAlgorithm;
 use enfilade_core::api::encoding;
+use enfilade_digest::crc::CrcAlgorithm;
 use enfilade_placement::EnclosureId;
 use http::StatusCode;
 use serde::{Deserialize, Serialize};
@@ -85,7 +85,7 @@ struct Checksum {
 impl Checksum {
     fn of(bytes: &[u8]) -> Self {
         Self {
-            crc32c: crc_fast::checksum(CrcAlgorithm::Crc32Iscsi, bytes),
+            crc32c: enfilade_digest::crc::checksum(CrcAlgorithm::Crc32Iscsi, bytes),
         }
     }
 }

@@ -14,20 +14,33 @@ use super::{Finding, licence, root};
 /// cluster/core <- cluster <- enfilade, iam <- gateway,
 /// gateway <- src/host <- src/admin <- src/cli <- enfilade,
 /// net <- crypto <- remote <- gateway, and query <- formats <- gateway,
-/// remote <- nas <- src/cli; nothing depends on chaos.
+/// remote <- nas <- src/cli, digest <- remote <- src/load <- enfilade, and digest <- cluster/core;
+/// nothing depends on chaos.
 const ARROWS: &[(&str, &[&str])] = &[
     ("placement", &[]),
     ("net", &[]),
     ("crypto", &["net"]),
+    ("digest", &[]),
     ("iam", &[]),
-    ("remote", &["net", "crypto"]),
+    ("remote", &["net", "crypto", "digest"]),
+    ("src/load", &["remote"]),
     ("nas", &["remote"]),
     ("query", &[]),
     ("formats", &["query"]),
-    ("cluster/core", &["placement", "net", "crypto", "query"]),
+    (
+        "cluster/core",
+        &["placement", "net", "crypto", "digest", "query"],
+    ),
     (
         "cluster",
-        &["placement", "net", "crypto", "query", "cluster/core"],
+        &[
+            "placement",
+            "net",
+            "crypto",
+            "digest",
+            "query",
+            "cluster/core",
+        ],
     ),
     ("storage-node/erasure", &[]),
     (
@@ -36,6 +49,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             "placement",
             "net",
             "crypto",
+            "digest",
             "query",
             "cluster/core",
             "storage-node/erasure",
@@ -47,6 +61,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             "placement",
             "net",
             "crypto",
+            "digest",
             "iam",
             "remote",
             "query",
@@ -114,6 +129,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             "src/host",
             "src/admin",
             "src/cli",
+            "src/load",
         ],
     ),
     (

@@ -2,7 +2,7 @@
 //!
 //! A change of a format fails here. What is kept stays readable: a new variant goes to the end of
 //! its enum and adds lines to the files of its level. Existing lines never change.
-//! `GOLDEN=write cargo test --release -p enfilade-cluster golden` writes the files anew.
+//! `GOLDEN=write make test ARGS="--lib golden"` writes the files anew.
 
 mod backup;
 mod commands;

@@ -4,7 +4,7 @@
 //! RocksDB's own reader is not enough to detect damage: it takes a wrong length in the last block
 //! for a torn tail, and some wrong types make it skip the file or loop for ever.
 
-use crc_fast::{CrcAlgorithm, checksum};
+use enfilade_digest::crc::{CrcAlgorithm, checksum};
 
 /// No frame crosses a multiple of this offset.
 pub(super) const BLOCK: usize = 32 << 10;

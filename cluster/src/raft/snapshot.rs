@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use crc_fast::CrcAlgorithm;
+use enfilade_digest::crc::CrcAlgorithm;
 use enfilade_placement::PartitionId;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot};
@@ -302,7 +302,7 @@ pub(super) async fn stage(
 }
 
 fn checksum(bytes: &[u8]) -> u32 {
-    let crc = crc_fast::checksum(CrcAlgorithm::Crc32Iscsi, bytes);
+    let crc = enfilade_digest::crc::checksum(CrcAlgorithm::Crc32Iscsi, bytes);
     u32::try_from(crc & u64::from(u32::MAX)).expect("the value is masked to 32 bits")
 }
 

@@ -15,7 +15,7 @@ use std::io;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
-use crc_fast::{CrcAlgorithm, checksum};
+use enfilade_digest::crc::{CrcAlgorithm, checksum};
 use enfilade_placement::PartitionId;
 use parking_lot::Mutex;
 use rocksdb::{DB, WriteBatch};

@@ -3,18 +3,17 @@
 //! CRCs are computed per piece while it is in cache, then combined ([`crc`]). The MD5s of all
 //! bodies share SIMD lanes ([`lanes`]). SHA gains little from lanes and is computed per body.
 
-pub mod bench;
 pub mod crc;
-pub(crate) mod crc64;
-pub mod kernel;
 pub mod lanes;
-pub mod md5;
 pub(crate) mod sha;
 
 use aws_lc_rs::digest::{Context, SHA1_FOR_LEGACY_USE_ONLY, SHA256};
 use enfilade_core::api::record::ChecksumAlgorithm;
 use sha1::Sha1;
 use sha2::{Digest as _, Sha256};
+
+pub(crate) use enfilade_digest::crc64;
+pub use enfilade_digest::{bench, kernel, md5};
 
 /// Digests of a body.
 #[derive(Debug, Clone, PartialEq, Eq)]

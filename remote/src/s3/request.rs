@@ -10,9 +10,9 @@ use aws_sigv4::sign::v4::SigningParams;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use enfilade_digest::md5::Md5;
 use http::header::{ACCEPT_ENCODING, CONTENT_ENCODING};
 use http::{HeaderMap, HeaderValue, Method, Response};
-use md5::{Digest as _, Md5};
 use object_store::PutPayload;
 use object_store::client::HttpRequest;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
@@ -252,12 +252,12 @@ impl<'a> Request<'a> {
 
 /// The `Content-MD5` header of a body. A write computes it unless its headers include it.
 pub async fn content_md5(body: &[Bytes]) -> HeaderValue {
-    let mut md5 = Md5::new();
+    let mut md5 = Md5::default();
     for slice in body.iter().flat_map(|piece| piece.chunks(64 << 10)) {
         md5.update(slice);
         tokio::task::yield_now().await;
     }
-    HeaderValue::try_from(STANDARD.encode(md5.finalize())).expect("base64 is a valid header value")
+    HeaderValue::try_from(STANDARD.encode(md5.finish())).expect("base64 is a valid header value")
 }
 
 pub(super) fn invalid(error: &(dyn std::error::Error + 'static)) -> RemoteError {

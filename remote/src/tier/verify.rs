@@ -4,7 +4,7 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use crc_fast::{CrcAlgorithm, Digest};
+use enfilade_digest::crc::{CrcAlgorithm, Digest};
 use futures::TryStreamExt as _;
 use object_store::{Attribute, PutOptions};
 

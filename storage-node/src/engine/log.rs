@@ -11,7 +11,7 @@ use std::io::IoSlice;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
-use crc_fast::{CrcAlgorithm, checksum};
+use enfilade_digest::crc::{CrcAlgorithm, checksum};
 use enfilade_placement::{DriveId, Epoch};
 
 use super::record::{

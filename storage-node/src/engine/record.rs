@@ -27,9 +27,9 @@
 
 mod lookup;
 
-use crc_fast::{CrcAlgorithm, Digest};
 use enfilade_core::api::encoding;
 use enfilade_core::api::level::{Format, Level, version};
+use enfilade_digest::crc::{CrcAlgorithm, Digest};
 use enfilade_placement::{BlobId, Epoch, VolumeId};
 
 use crate::api::Owner;

@@ -3,24 +3,12 @@
 //! `enfilade-kernels OPERATION KERNEL ROUNDS` prints the bytes of one round, and a fingerprint of
 //! the result on which all kernels of an operation must agree.
 
-#[path = "../../../gateway/src/path"]
+// A module instead of a dependency, so that `cargo test` runs its tests.
+#[path = "../../../digest/src/lib.rs"]
 #[allow(dead_code, reason = "the gateway uses the rest")]
-mod path {
-    pub mod digest {
-        pub mod bench;
-        pub mod crc64;
-        pub mod kernel;
-        pub mod md5;
-        pub mod sha;
-    }
-
-    #[cfg(test)]
-    pub mod tests {
-        pub fn noise(len: usize, _seed: u64) -> Vec<u8> {
-            super::digest::bench::noise(len)
-        }
-    }
-}
+mod kernels;
+#[path = "../../../gateway/src/path/digest/sha.rs"]
+mod sha;
 
 use std::hash::{DefaultHasher, Hash, Hasher as _};
 use std::hint::black_box;
@@ -34,10 +22,10 @@ use enfilade_erasure::checksum::{CHECKSUM_BLOCK_BYTES, FragmentSeed, fragment_ch
 use hmac::{Hmac, KeyInit as _, Mac as _};
 use sha2::Digest as _;
 
-use crate::path::digest::bench::{self, BODY};
-use crate::path::digest::crc64::Crc64;
-use crate::path::digest::kernel::{Kernel, START};
-use crate::path::digest::sha::Sha256;
+use crate::kernels::bench::{self, BODY};
+use crate::kernels::crc64::Crc64;
+use crate::kernels::kernel::{Kernel, START};
+use crate::sha::Sha256;
 
 /// The length of a fragment, and of an encrypted frame.
 const LEN: usize = 64 << 10;

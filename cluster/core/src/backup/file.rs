@@ -13,7 +13,7 @@ use std::io::{self, BufRead as _, BufReader, BufWriter, ErrorKind, Read as _, Wr
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
-use crc_fast::{CrcAlgorithm, Digest};
+use enfilade_digest::crc::{CrcAlgorithm, Digest};
 use serde::{Serialize, de::DeserializeOwned};
 
 use super::BackupError;

@@ -36,11 +36,12 @@ impl Crc {
 
     /// Starts an incremental computation.
     pub fn begin(self) -> Digest {
-        Digest::new(match self {
+        let algorithm = match self {
             Self::Crc32 => CrcAlgorithm::Crc32IsoHdlc,
             Self::Crc32c => CrcAlgorithm::Crc32Iscsi,
             Self::Crc64Nvme => CrcAlgorithm::Crc64Nvme,
-        })
+        };
+        enfilade_digest::crc::Digest::new(algorithm).into()
     }
 
     /// The CRC of some bytes.

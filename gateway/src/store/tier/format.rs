@@ -4,8 +4,8 @@ use std::fmt;
 use std::ops::Range;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use crc_fast::{CrcAlgorithm, Digest};
 use enfilade_core::api::work::JobId;
+use enfilade_digest::crc::{CrcAlgorithm, Digest};
 use enfilade_placement::{BucketId, ClusterId, Incarnation, Stamp};
 use enfilade_remote::{Listed, RemoteError, TierStore};
 use futures::{StreamExt, TryStreamExt, stream};

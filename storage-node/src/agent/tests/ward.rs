@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use crc_fast::{CrcAlgorithm, Digest};
 use enfilade_core::api::command::{Conditions, KeyOp, NewObject, WriteRequest};
 use enfilade_core::api::key::ObjectKey;
 use enfilade_core::api::memory::MemoryMetadata;
@@ -13,6 +12,7 @@ use enfilade_core::api::root::{
     Addresses, Birth, Bucket, LedgerRange, LedgerRow, RootCommand, RootReply,
 };
 use enfilade_core::testing::{pace, until};
+use enfilade_digest::crc::{CrcAlgorithm, Digest};
 use enfilade_placement::ChainId;
 
 use super::*;

@@ -331,7 +331,8 @@ async fn a_log_of_a_newer_program_stops_the_drive() {
         .unwrap();
     let mut head = log::encode_head(1, DRIVE, key(1, 0));
     head[6] = 9;
-    let crc = crc_fast::checksum(crc_fast::CrcAlgorithm::Crc32Iscsi, &head[..41]);
+    let crc =
+        enfilade_digest::crc::checksum(enfilade_digest::crc::CrcAlgorithm::Crc32Iscsi, &head[..41]);
     head[41..45].copy_from_slice(&u32::try_from(crc).unwrap().to_le_bytes());
     file.write_at(0, &[std::io::IoSlice::new(&head)]).unwrap();
     let opened = Rig::open(&rig.host, &rig.drive, &rig.index);

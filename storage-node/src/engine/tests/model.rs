@@ -58,8 +58,7 @@ fn try_seed(seed: u64) -> Result<(), String> {
         Ok(_) => Ok(()),
         Err(TestError::Fail(reason, least)) => Err(format!(
             "seed {seed}: {reason}\nthe shortest sequence that fails: {least:#?}\nto run it again: \
-             ENFILADE_SEED={seed} cargo test --release -p enfilade-storage-node --lib \
-             the_engine_does_what_its_model_does"
+             ENFILADE_SEED={seed} make test ARGS='--lib the_engine_does_what_its_model_does'"
         )),
         Err(TestError::Abort(reason)) => Err(format!("seed {seed}: {reason}")),
     }

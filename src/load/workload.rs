@@ -5,25 +5,32 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
 use enfilade_remote::s3::S3Client;
+use futures::future::BoxFuture;
+use indicatif::ProgressBar;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
-use super::objects::Objects;
-use super::progress_bar;
-use super::report::{MIB, Measurement, Tally};
-use crate::bench::args::Load;
+use crate::Load;
+use crate::objects::Objects;
+use crate::tally::{MIB, Measurement, Tally};
 
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
 /// The delay after a failure keeps clients from flooding a server that is down.
 const BACKOFF: Duration = Duration::from_millis(100);
 
+/// The settings that all loads of a benchmark share.
 #[derive(Clone)]
-pub(super) struct Workload {
-    pub(super) s3: S3Client,
-    pub(super) objects: Arc<Objects>,
-    pub(super) clients: u32,
-    pub(super) duration: Duration,
-    pub(super) stop: CancellationToken,
+pub struct Workload {
+    /// The client of the bucket.
+    pub s3: S3Client,
+    /// The objects to write and read.
+    pub objects: Arc<Objects>,
+    /// The number of concurrent requests.
+    pub clients: u32,
+    /// The duration of each load.
+    pub duration: Duration,
+    /// Ends a load early.
+    pub stop: CancellationToken,
 }
 
 #[derive(Default)]
@@ -47,9 +54,14 @@ impl Tallies {
 
 impl Workload {
     /// Runs the load, and returns one measurement for each operation that it sent.
-    pub(super) async fn run(&self, load: Load) -> Result<Vec<Measurement>> {
-        let bar = progress_bar(load.name(), self.duration.as_millis() as u64);
-        let (tallies, start) = (Arc::new(Tallies::default()), Instant::now());
+    /// `bar` counts milliseconds.
+    pub fn run(&self, load: Load, bar: ProgressBar) -> BoxFuture<'_, Result<Vec<Measurement>>> {
+        Box::pin(self.measure(load, bar))
+    }
+
+    async fn measure(&self, load: Load, bar: ProgressBar) -> Result<Vec<Measurement>> {
+        let tallies = Arc::new(Tallies::default());
+        let start = Instant::now();
         let bytes_per_request = match load {
             Load::Put | Load::Get | Load::Mixed => self.objects.size,
             Load::Head | Load::List => 0,
@@ -105,18 +117,6 @@ impl Workload {
             if failed {
                 tokio::time::sleep(BACKOFF).await;
             }
-        }
-    }
-}
-
-impl Load {
-    pub(super) fn name(self) -> &'static str {
-        match self {
-            Self::Put => "put",
-            Self::Get => "get",
-            Self::Mixed => "mixed",
-            Self::Head => "head",
-            Self::List => "list",
         }
     }
 }

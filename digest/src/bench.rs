@@ -1,4 +1,4 @@
-//! Code shared by the digest benchmarks: `enfilade bench digest` and `benches/digest.rs`.
+//! The MD5 work that `enfilade bench digest` measures.
 
 use std::hint::black_box;
 

@@ -33,7 +33,8 @@ impl Md5 {
 
     /// Completes the partial block, or starts one if less than a block remains. Returns the
     /// remainder, which is empty or block-aligned and at least one block long.
-    pub(super) fn fill_tail<'a>(&mut self, bytes: &'a [u8]) -> &'a [u8] {
+    #[doc(hidden)]
+    pub fn fill_tail<'a>(&mut self, bytes: &'a [u8]) -> &'a [u8] {
         let held = self.held();
         if held == 0 && bytes.len() >= BLOCK {
             return bytes;
@@ -52,14 +53,16 @@ impl Md5 {
 
     /// A lane for hashing whole blocks. Valid only at a block boundary, and must be followed by
     /// [`Md5::advance`].
-    pub(super) fn lane<'a>(&'a mut self, blocks: &'a [[u8; BLOCK]]) -> Lane<'a> {
+    #[doc(hidden)]
+    pub fn lane<'a>(&'a mut self, blocks: &'a [[u8; BLOCK]]) -> Lane<'a> {
         debug_assert!(blocks.is_empty() || self.held() == 0);
         let words = &mut self.words;
         Lane { words, blocks }
     }
 
     /// Records that a lane hashed `blocks` blocks.
-    pub(super) fn advance(&mut self, blocks: usize) {
+    #[doc(hidden)]
+    pub fn advance(&mut self, blocks: usize) {
         self.len += (blocks * BLOCK) as u64;
     }
 

@@ -8,18 +8,18 @@ use crc_fast::{CrcAlgorithm, Digest};
 
 /// The CRC-64/NVME of the bytes seen so far.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Crc64(u64);
+pub struct Crc64(u64);
 
 impl Crc64 {
     /// The CRC of `bytes`.
-    pub(crate) fn of(bytes: &[u8]) -> u64 {
+    pub fn of(bytes: &[u8]) -> u64 {
         let mut crc = Self::default();
         crc.update(bytes);
         crc.value()
     }
 
     /// Hashes the next bytes.
-    pub(crate) fn update(&mut self, bytes: &[u8]) {
+    pub fn update(&mut self, bytes: &[u8]) {
         #[cfg(target_arch = "x86_64")]
         if bytes.len() >= wide::LEN_MIN
             && !is_x86_feature_detected!("avx512vl")
@@ -32,7 +32,7 @@ impl Crc64 {
     }
 
     /// The CRC.
-    pub(crate) const fn value(self) -> u64 {
+    pub const fn value(self) -> u64 {
         self.0
     }
 }
@@ -128,7 +128,7 @@ mod tests {
 
     #[test]
     fn every_length_alignment_and_split_agrees_with_crc_fast() {
-        let bytes = crate::path::tests::noise(70_000, 1);
+        let bytes = super::super::bench::noise(70_000);
         for len in (0..3_000).chain([65_535, 65_536, 69_000]) {
             let bytes = &bytes[len % 33..][..len];
             let expected = crc_fast::checksum(CrcAlgorithm::Crc64Nvme, bytes);

@@ -10,7 +10,7 @@ use futures::TryStreamExt as _;
 use http::{HeaderMap, HeaderValue};
 use tokio::sync::OnceCell;
 
-use crate::bench::noise;
+use crate::noise;
 
 /// Longer than the window of common compressors, and a prime, so that repetitions are unaligned.
 const BLOCK_LEN: u64 = 16_777_259;
@@ -19,15 +19,17 @@ const STRIDE: u64 = 1_048_583;
 /// The number of keys in a full page of a listing.
 const PAGE_LEN: usize = 1000;
 
-pub(super) struct Objects {
-    pub(super) size: u64,
+/// A numbered set of objects of one size.
+pub struct Objects {
+    pub(crate) size: u64,
     block: Bytes,
     encrypt: bool,
     md5: Vec<OnceCell<HeaderValue>>,
 }
 
 impl Objects {
-    pub(super) fn new(size: u64, count: u32, encrypt: bool) -> Self {
+    /// `count` objects of `size` bytes. With `encrypt`, uploads ask for SSE-S3.
+    pub fn new(size: u64, count: u32, encrypt: bool) -> Self {
         Self {
             size,
             block: noise(BLOCK_LEN as usize, 0).into(),
@@ -36,7 +38,8 @@ impl Objects {
         }
     }
 
-    pub(super) fn count(&self) -> u32 {
+    /// The number of objects.
+    pub fn count(&self) -> u32 {
         self.md5.len() as u32
     }
 
@@ -56,7 +59,7 @@ impl Objects {
     }
 
     /// The headers of an upload. The first call computes the object's MD5.
-    pub(super) async fn headers(&self, index: u32) -> HeaderMap {
+    pub async fn headers(&self, index: u32) -> HeaderMap {
         let md5 = || async { content_md5(&self.body(index)).await };
         let md5 = self.md5[index as usize].get_or_init(md5).await;
         let mut headers = HeaderMap::new();
@@ -68,14 +71,15 @@ impl Objects {
         headers
     }
 
-    pub(super) async fn put(&self, s3: &S3Client, index: u32) -> Result<(), RemoteError> {
+    /// Uploads an object.
+    pub async fn put(&self, s3: &S3Client, index: u32) -> Result<(), RemoteError> {
         let headers = self.headers(index).await;
         let result = s3.put(&key(index), headers, self.body(index)).await;
         result.map(drop)
     }
 
     /// Downloads an object and compares every byte.
-    pub(super) async fn get(&self, s3: &S3Client, index: u32) -> Result<(), RemoteError> {
+    pub(crate) async fn get(&self, s3: &S3Client, index: u32) -> Result<(), RemoteError> {
         let key = key(index);
         let (_, mut body) = s3.get(&key, None, None, None).await?;
         let wrong = || RemoteError::Changed(format!("GET {key} returned wrong bytes"));
@@ -89,12 +93,12 @@ impl Objects {
         (offset == self.size).then_some(()).ok_or_else(wrong)
     }
 
-    pub(super) async fn head(&self, s3: &S3Client, index: u32) -> Result<(), RemoteError> {
+    pub(crate) async fn head(&self, s3: &S3Client, index: u32) -> Result<(), RemoteError> {
         s3.head(&key(index), None).await.map(drop)
     }
 
     /// Lists the first page. A short page is an error, because it would inflate the rate.
-    pub(super) async fn list(&self, s3: &S3Client) -> Result<(), RemoteError> {
+    pub(crate) async fn list(&self, s3: &S3Client) -> Result<(), RemoteError> {
         let listed = s3.list(None).await?.entries.len();
         let expected = self.md5.len().min(PAGE_LEN);
         let short = || RemoteError::Changed(format!("LIST returned {listed} of {expected} keys"));
