@@ -12,7 +12,7 @@ use enfilade_placement::choose::Fill;
 use enfilade_placement::coverage::Coverage;
 use enfilade_placement::liveness::largest_loss;
 use enfilade_placement::plan::pools::{self, ShardBytes};
-use enfilade_placement::plan::{Input, Plan};
+use enfilade_placement::plan::{Input, MOVE_LIMIT_PERCENT, Plan};
 use enfilade_placement::{DriveId, PoolId, Volume, VolumeId, VolumeKind, VolumeState};
 use parking_lot::Mutex;
 
@@ -98,20 +98,19 @@ impl SurveyInput {
         let has_estimates = self.calibrate(pages)?;
         let (mut bytes, mut incomplete) = (ShardBytes::default(), false);
         let mut kinds = BTreeMap::<VolumeKind, KindTally>::new();
+        let mut largest = 0;
         let all = Volumes::new(self, pages, None, &failure);
         for volume in all.filter(|volume| volume.state != VolumeState::Retired) {
             let there = |drive: &Option<DriveId>| drive.is_some_and(|d| topology.is_present(d));
             let planned = self.planned(volume.clone());
             incomplete |= !planned.members.iter().all(there);
             bytes.count(&planned);
+            largest = planned.bytes.max(largest);
             let tally = kinds.entry(volume.kind()).or_default();
             tally.count(volume, self.basis.view.volume_target);
         }
         let shards = bytes.totals();
-        let mut other = self.outlook.other(&shards);
-        for (drive, margin) in &self.margins {
-            *other.entry(*drive).or_default() += margin;
-        }
+        let other = self.unavailable(&shards, largest);
         let input = Input {
             topology,
             leaving: &self.basis.leaving,
@@ -146,6 +145,25 @@ impl SurveyInput {
             incomplete,
             holds: shards.into_keys().collect(),
         })
+    }
+
+    /// The bytes of each drive that a plan cannot use, beside its `shards`.
+    ///
+    /// The forecast rounds them down where a shard of the usual size fits. They are exact where the
+    /// `largest` would not, or every plan could repeat a move that never starts.
+    fn unavailable(&self, shards: &BTreeMap<DriveId, u64>, largest: u64) -> BTreeMap<DriveId, u64> {
+        let mut other = self.outlook.other(shards);
+        for drive in self.basis.topology().drives.values() {
+            let used = self.outlook.used(drive.id);
+            if used.saturating_add(largest) > drive.capacity / 100 * MOVE_LIMIT_PERCENT {
+                let own = shards.get(&drive.id).copied().unwrap_or(0);
+                other.insert(drive.id, used.saturating_sub(own));
+            }
+        }
+        for (drive, margin) in &self.margins {
+            *other.entry(*drive).or_default() += margin;
+        }
+        other
     }
 
     /// Fits the estimates for unreported volumes to the drives' usage. Returns whether there are

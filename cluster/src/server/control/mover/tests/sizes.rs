@@ -201,3 +201,26 @@ async fn a_weakened_volume_is_spread_when_room_appears_without_a_change_of_the_r
     let drives = leader.shards().await.into_keys();
     assert!(drives.map(|drive| drive.get() / 100).eq(1..=6));
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_oversized_shard_is_rebuilt_in_a_worse_place_if_it_does_not_fit_in_the_best() {
+    let sizes: [Size; 2] = [|_, _| CAPACITY / 30, |_, _| CAPACITY / 4];
+    for size in sizes {
+        let mut leader = Leader::new(6, 0).await;
+        let members = (1..=6).map(|id| Some(DriveId::new(id * 100)));
+        leader.add_volume_on(members.collect()).await;
+        leader.hear_sizes(size).await;
+        leader.hear_usage(size, 0).await;
+        // Dead data leaves the drives beside the lost one slightly too little room.
+        let (_, beat) = leader.beats.get_mut(&EnclosureId::new(1)).unwrap();
+        for drive in &mut beat.drives {
+            drive.used = LIMIT - size(VolumeId::new(1), 0) + SHARD;
+            drive.logs = drive.used;
+        }
+        leader.set_drive(LOST.get(), DriveState::Replaced).await;
+        for _ in 0..20 {
+            leader.turn().await;
+        }
+        assert!(leader.is_rebuilt().await);
+    }
+}
