@@ -15,7 +15,8 @@ shellcheck fuzz/rustc.sh scripts/{bench,build,fuzz,lint}.sh scripts/s3-test-user
   third_party/bindgen-prebuilt/src/unity-cxx.sh
 shellcheck scripts/{soak,soak-stages}.sh .ci/run
 shellcheck packaging/deb/{postinst,postrm,prerm} scripts/{dist,notices,package,test-dist}.sh
-ruff check --no-cache --line-length 100 scripts tests
+# By default, ruff takes the Rust folders in src for Python packages.
+ruff check --no-cache --line-length 100 --config 'src = ["."]' scripts tests
 ruff format --no-cache --line-length 100 --check scripts/*.py tests/{clients,hardware}/*.py
 mypy --strict --ignore-missing-imports --cache-dir=/dev/null scripts/*.py
 scripts/dashboards.py --check

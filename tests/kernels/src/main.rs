@@ -25,6 +25,8 @@ use sha2::Digest as _;
 use crate::kernels::bench::{self, BODY};
 use crate::kernels::crc64::Crc64;
 use crate::kernels::kernel::{Kernel, START};
+#[cfg(test)]
+use crate::kernels::md5;
 use crate::sha::Sha256;
 
 /// The length of a fragment, and of an encrypted frame.
