@@ -22,6 +22,8 @@ import boto3
 USER, PASSWORD = "tester", "a-password-of-tests"
 SIZES = {"empty": 0, "inline": 4000, "small": 40_000, "stripe": 300_000, "large": 2_500_000}
 PART_SIZES = (5 << 20, 777)
+# Replicas save their changes every 5 seconds, and an idle one adds a mark every 30.
+SAVED_WITHIN_SECONDS = 45
 
 
 def body(name: str, size: int) -> bytes:
@@ -154,13 +156,18 @@ def main() -> None:
         # The restart moves the first writes into RocksDB's tables; the later ones stay in its log.
         with running(program, folder, versions) as cluster:
             populate(cluster)
-            if cluster.admin("upgrade", "status")["level"] >= 2:
+            level = cluster.admin("upgrade", "status")["level"]
+            if level >= 2:
                 populate_level_2(cluster, folder / "tier")
+            if level >= 3:
+                cluster.admin("chain", "order", "1", *"654321")
         with running(program, folder, versions) as cluster:
             for key in ("inline", "stripe"):
                 cluster.put("plain", f"after the restart/{key}", SIZES[key])
             upload, content = cluster.upload("open")
             backup = cluster.admin("meta", "backup", str(folder / "backup"))
+            if level >= 3:
+                time.sleep(SAVED_WITHIN_SECONDS)
         manifest = {
             "cluster": backup["cluster"],
             "versions": versions,

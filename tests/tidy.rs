@@ -211,3 +211,19 @@ fn every_metric_is_shown_and_everything_shown_is_a_metric() {
 fn every_alert_has_a_runbook_and_a_test() {
     none("alerts", &alerts::complete(root()));
 }
+
+#[test]
+fn the_golden_files_of_releases_are_unchanged() {
+    let mut check = std::process::Command::new("sha256sum");
+    check.args([
+        "--check",
+        "--strict",
+        "--quiet",
+        "tests/released/golden.sha256",
+    ]);
+    let output = check.current_dir(root()).output().unwrap();
+    assert!(
+        output.status.success(),
+        "new formats go into files of the next level: {output:?}"
+    );
+}

@@ -79,11 +79,21 @@ async fn a_folder_of_version_1_is_whole_before_and_after_the_upgrade() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_folder_of_version_2_is_whole_before_and_after_the_upgrade() {
-    let (folder, manifest) = unpack("version-2.tar.gz");
+    upgrade("version-2.tar.gz", 2).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_folder_of_version_3_is_whole_before_and_after_the_upgrade() {
+    upgrade("version-3.tar.gz", 3).await;
+}
+
+/// Checks the cluster of an archive at its own level, which is at least 2, and at the newest.
+async fn upgrade(archive: &str, level: u32) {
+    let (folder, manifest) = unpack(archive);
     let mut cluster = Cluster::start_in(folder, &[]).await;
     cluster.await_health(true).await;
     let levels = cluster.admin(&["upgrade", "status"]).await.unwrap();
-    assert_eq!(levels["level"], 2, "only an operator raises the level");
+    assert_eq!(levels["level"], level, "only an operator raises the level");
     verify_level_2(&cluster, &manifest).await;
 
     let levels = cluster.admin(&["upgrade", "finish"]).await.unwrap();
@@ -110,6 +120,36 @@ async fn a_backup_of_version_2_restores_every_object() {
     cluster.stop().await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_backup_of_version_3_restores_every_object() {
+    let (mut cluster, manifest) = restore("version-3.tar.gz", 3).await;
+    verify_level_2(&cluster, &manifest).await;
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_saved_changes_of_version_3_restore_every_object() {
+    let (folder, manifest) = unpack("version-3.tar.gz");
+    let data = folder.path().join("data");
+    let data = data.to_str().unwrap();
+    let output = run(&[
+        "meta",
+        "restore",
+        "--latest",
+        "--data",
+        data,
+        "--replace",
+        &manifest.cluster,
+    ])
+    .await;
+    assert!(output.status.success(), "{output:?}");
+    let mut cluster = finish_restore(folder, 3).await;
+    verify_level_2(&cluster, &manifest).await;
+    let status = cluster.admin(&["status"]).await.unwrap();
+    assert_eq!(status["chains"][0]["enclosures"][0], 6);
+    cluster.stop().await;
+}
+
 /// Starts the cluster of an archive from its backup, which has the given level.
 async fn restore(archive: &str, level: u32) -> (Cluster, Manifest) {
     let (folder, manifest) = unpack(archive);
@@ -128,12 +168,16 @@ async fn restore(archive: &str, level: u32) -> (Cluster, Manifest) {
         let output = run(command).await;
         assert!(output.status.success(), "{output:?}");
     }
+    (finish_restore(folder, level).await, manifest)
+}
+
+async fn finish_restore(folder: TempDir, level: u32) -> Cluster {
     let cluster = Cluster::start_in(folder, &[]).await;
     eventually(|| cluster.admin(&["meta", "restore", "finish"])).await;
     cluster.await_health(true).await;
     let levels = cluster.admin(&["upgrade", "status"]).await.unwrap();
     assert_eq!(levels["level"], level, "a restore keeps the backup's level");
-    (cluster, manifest)
+    cluster
 }
 
 /// Points the tier to its unpacked folder. Then checks every version as the release's user, and

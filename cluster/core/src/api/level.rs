@@ -26,11 +26,13 @@ impl Level {
     pub const FIRST: Self = Self(1);
     /// Adds [documents](super::document) and [extensions](super::extension).
     pub const SECOND: Self = Self(2);
-    /// Not released yet. docs/concepts/compatibility.md lists what it adds.
+    /// The level of release 0.3.0. docs/concepts/compatibility.md lists what it adds.
     pub const THIRD: Self = Self(3);
+    /// Not released yet.
+    pub const FOURTH: Self = Self(4);
     /// The highest level that this binary supports, and the level of new clusters. The binary also
     /// supports all lower ones.
-    pub const NEWEST: Self = Self::THIRD;
+    pub const NEWEST: Self = Self::FOURTH;
 
     /// Wraps the number.
     pub const fn new(number: u32) -> Self {
