@@ -1,5 +1,6 @@
 //! Computes the readiness, health metrics, status and local report that the admin API serves.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
@@ -102,6 +103,11 @@ impl Admin {
                 status
             }
         };
+        if let Ok(facts) = &facts
+            && status.volumes.partly_unreadable > 0
+        {
+            status.reasons.extend(self.unreadable_objects(facts).await);
+        }
         let overdue = backups.iter().flat_map(backups::Summary::warnings);
         status.warnings.extend(overdue.chain(outdated));
         let keyring = self.custodian.get().map(|keys| keys.warnings());
@@ -131,6 +137,15 @@ impl Admin {
             self.monitor.set_status(Some(status.clone()));
         }
         status
+    }
+
+    async fn unreadable_objects(&self, facts: &Facts) -> Option<String> {
+        let inventory = api::metadata::inventory::Inventory {
+            view: facts.view.clone(),
+            metadata: Arc::clone(self.metadata.get()?),
+            nodes: Arc::clone(self.nodes.get()?),
+        };
+        status::unreadable::reason(&inventory, facts).await
     }
 
     /// Describes this process, and probes the ports of the enclosures that the query names.

@@ -269,11 +269,11 @@ pub struct Volumes {
     pub total: usize,
     /// By state: `open`, `suspended`, `sealing`, `sealed`.
     pub by_state: BTreeMap<String, usize>,
-    /// Volumes with all members.
+    /// Volumes with all members, unless they are partly unreadable.
     pub whole: usize,
     /// Volumes that lack members but still have redundancy.
     pub degraded: usize,
-    /// Readable volumes with no redundancy left.
+    /// Volumes with no redundancy left, including the partly unreadable ones.
     pub at_risk: usize,
     /// Volumes with fewer than k members.
     pub unreadable: usize,

@@ -13,6 +13,7 @@ pub mod ports;
 pub(super) mod space;
 mod stripes;
 pub(super) mod tally;
+pub(super) mod unreadable;
 pub(super) mod unreported;
 mod verdict;
 pub(super) mod weakened;
@@ -335,14 +336,17 @@ fn drives(facts: &Facts, view: &RootView, reports: &DriveReports<'_>) -> model::
 fn volumes(facts: &Facts, stripes: &Stripes) -> model::Volumes {
     let tally = &facts.tally;
     let by_state = tally.by_state.iter();
+    // The totals may be older than the ledger.
+    let whole = stripes.by_members.whole.min(tally.health.whole);
+    let degraded = stripes.by_members.degraded.min(tally.health.degraded);
     model::Volumes {
         total: tally.live(),
         by_state: by_state
             .map(|(state, count)| (word(state), *count))
             .collect(),
-        whole: tally.health.whole,
-        degraded: tally.health.degraded,
-        at_risk: tally.health.at_risk,
+        whole: tally.health.whole - whole,
+        degraded: tally.health.degraded - degraded,
+        at_risk: tally.health.at_risk + whole + degraded,
         unreadable: tally.health.unreadable,
         partly_unreadable: stripes.unreadable,
         in_doubt: stripes.in_doubt,

@@ -40,6 +40,10 @@ async fn the_status_reports_a_stripe_with_more_corrupt_fragments_than_parity() {
         503
     );
     eventually(|| async { cluster.status().await["volumes"]["partly_unreadable"] == 1 }).await;
-    assert_eq!(cluster.status().await["tolerance_left"]["m"], 0);
+    let status = cluster.status().await;
+    assert_eq!(status["tolerance_left"]["m"], 0);
+    assert_eq!(status["volumes"]["at_risk"], 1);
+    let reasons = status["reasons"].to_string();
+    assert!(reasons.contains("film/frame"), "{reasons}");
     cluster.stop().await;
 }

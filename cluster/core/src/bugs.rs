@@ -31,6 +31,8 @@ pub enum Bug {
     RehearsalDeletes,
     /// Replication puts an older write on top of a newer one from another site.
     OlderReplicaWins,
+    /// Moves and compaction discard the fragments that do not read correctly at that moment.
+    DiscardedSources,
 }
 
 #[cfg(any(test, feature = "test-util"))]

@@ -200,8 +200,8 @@ fn faulty_drives(findings: &mut Findings, drives: &[Drive], observations: &[Obse
 /// Reports what clients cannot read or write.
 fn data(findings: &mut Findings, status: &Status) {
     let advice = "see `enfilade status`; bring drives and enclosures back, or add some";
-    let salvage = "run `enfilade rebalance pause`, check cables and controllers, and bring absent \
-                   drives back; resume once `enfilade volume ledger` is empty";
+    let salvage = "check cables and controllers, and bring absent drives back; `enfilade status` \
+                   names the objects";
     let volumes = [
         (status.volumes.unreadable, "unreadable", advice),
         (

@@ -3,6 +3,7 @@
 use enfilade_core::api::damage::{rows_of, spare};
 use enfilade_core::api::root::{LedgerRange, LedgerRow};
 use enfilade_core::api::{MetadataClient, Result};
+use enfilade_placement::health::{Health, health};
 use enfilade_placement::{Topology, Volume};
 
 /// Reads the volumes of the first `limit` rows of the ledger, and all their rows. After a restore
@@ -30,6 +31,8 @@ pub(super) async fn read(
 pub(super) struct Stripes {
     /// Volumes with a stripe that has too few fragments.
     pub(super) unreadable: usize,
+    /// Those volumes, as their members alone would classify them.
+    pub(super) by_members: Health,
     /// Other volumes that may have one, because the losses of some shards are unknown.
     pub(super) in_doubt: usize,
     /// The further fragments that the weakest stripe can lose.
@@ -41,14 +44,17 @@ impl Stripes {
         let known = ledger.iter().filter(|row| row.what != LedgerRange::Whole);
         let (known, mut sum) = (Vec::from_iter(known.cloned()), Self::default());
         let has_members = |volume: &&Volume| spare(topology, volume, &[]).is_some();
+        let mut unreadable = Vec::new();
         for volume in volumes.iter().filter(has_members) {
             let left = spare(topology, volume, &known);
             match left {
-                None => sum.unreadable += 1,
+                None => unreadable.push(volume),
                 Some(_) => sum.in_doubt += usize::from(spare(topology, volume, ledger).is_none()),
             }
             sum.least_spare = sum.least_spare.into_iter().chain([left.unwrap_or(0)]).min();
         }
+        sum.unreadable = unreadable.len();
+        sum.by_members = health(topology, unreadable);
         sum
     }
 }

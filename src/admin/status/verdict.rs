@@ -103,8 +103,9 @@ fn data_reasons(status: &model::Status) -> Vec<String> {
         let subject = counted(volumes.partly_unreadable, "volume is", "volumes are");
         reasons.push(format!(
             "at least {subject} partly unreadable: some stripes have too few intact fragments; \
-             check cables and controllers, bring absent drives back, and see `enfilade volume \
-             ledger`"
+             check cables and controllers, and bring absent drives back. The shards that hold \
+             those stripes are neither moved nor compacted until they decode, their objects are \
+             deleted, or `enfilade drive fail` gives a drive up"
         ));
     }
     if volumes.at_risk > 0 {

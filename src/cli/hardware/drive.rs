@@ -84,7 +84,7 @@ pub struct FailDriveArgs {
     /// UUID or serial number of the drive.
     #[arg(value_name = "DRIVE")]
     pub id: String,
-    /// Proceeds even if volumes are left without redundancy until the rebuild finishes.
+    /// Proceeds even if volumes are left without redundancy, or have unreadable objects already.
     #[arg(long)]
     pub(crate) force: bool,
     #[command(flatten)]

@@ -147,6 +147,7 @@ struct Context {
     nodes: Arc<dyn Nodes>,
     ledger: verify::faults::LedgerNotes,
     claims: moves::Claims,
+    census: repair::census::Census,
     /// Limits the number of drives that compact at once.
     compactions: Semaphore,
     conditions: Mutex<BTreeMap<DriveId, Condition>>,
@@ -198,6 +199,7 @@ impl Agent {
             nodes,
             ledger: verify::faults::LedgerNotes::default(),
             claims: moves::Claims::default(),
+            census: repair::census::Census::default(),
             compactions: Semaphore::new(compact_drives),
             conditions: Mutex::default(),
             places: Mutex::default(),

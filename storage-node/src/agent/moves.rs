@@ -26,7 +26,7 @@ use tokio::task::{AbortHandle, JoinSet};
 
 pub(super) use self::claims::{Claims, drop_left, drop_retired};
 use super::Context;
-use super::repair::{LedgerCache, RepairError, ShardRepair, WAITING_MAX, catch_panic};
+use super::repair::{LedgerCache, RepairError, ShardRepair, catch_panic};
 use crate::api::Cause;
 use crate::engine::{Engine, ShardKey, TrafficClass};
 use crate::rebuild::{Original, Rebuild, Sources, Target, window};
@@ -261,8 +261,11 @@ async fn make(
     engine.fence(key, volume.epoch).await?;
     let patient = |volume: &Volume| patient(context, intent, engine, volume);
     let (nodes, cause) = (context.nodes.as_ref(), cause(intent.reason));
-    if let Some(original) = Original::of(&context.view(), nodes, &volume, member, cause) {
-        copy::copy(rebuild, &patient(&volume), &original).await?;
+    let original = Original::of(&context.view(), nodes, &volume, member, cause);
+    if let Some(original) = &original {
+        let patient = patient(&volume);
+        patient.rebuild_listed(context, rebuild, original).await?;
+        copy::copy(rebuild, &patient, original).await?;
     }
     let mut suspects = 0;
     loop {
@@ -271,13 +274,11 @@ async fn make(
         let new = named.get(suspects..).unwrap_or_default();
         patient(&volume).distrust(new).await?;
         suspects = named.len();
-        let mut lacks = match Bug::FlipBeforeVerification.is_on() {
+        let (patient, original) = (patient(&volume), original.as_ref());
+        let lacks = match Bug::FlipBeforeVerification.is_on() {
             true => Vec::new(),
-            false => patient(&volume).make_whole(context, rebuild).await?,
+            false => patient.make_whole(context, rebuild, original).await?,
         };
-        if lacks.len() > WAITING_MAX {
-            lacks = vec![LedgerRange::Whole];
-        }
         let bytes = engine.shard_stats(key).map_or(0, |shard| shard.live);
         let flip = Flip {
             intent: intent.id,

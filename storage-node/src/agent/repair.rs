@@ -6,7 +6,9 @@
 //! to whole shards). An entry is closed only after the fragment has been read back and verified
 //! (P10), or when its owner confirms that it is unreferenced (PROTOCOLS 20).
 
+pub(super) mod census;
 mod fragments;
+mod incoming;
 mod partial;
 mod prove;
 mod salvage;
@@ -24,7 +26,7 @@ use enfilade_placement::{BlobId, Volume, VolumeId, VolumeState};
 use futures::FutureExt;
 use futures::stream::{self, StreamExt};
 
-pub(super) use self::partial::{LocalInventory, WAITING_MAX};
+pub(super) use self::partial::LocalInventory;
 pub(super) use self::prove::LedgerCache;
 use super::Context;
 use crate::api::error::ShardError;
@@ -60,6 +62,10 @@ pub(super) enum RepairError {
     Nowhere(BlobId),
     #[error("too few complete inventories to determine what is missing: {0:?}")]
     TooFewAnswer(BTreeMap<usize, Completeness>),
+    #[error("blob {0} cannot be decoded, so its shard stays on its drive")]
+    Stranded(BlobId),
+    #[error("the records are being searched for the blobs that no member knows")]
+    CensusRuns,
     #[error("too many pending blobs to record individually in the ledger")]
     MuchWaits,
     #[error("the root group rejected the command: {0}")]

@@ -16,6 +16,7 @@ mod retired;
 mod root;
 pub(super) mod rounds;
 mod sealed;
+mod stranded;
 mod ward;
 
 use std::sync::Arc;

@@ -98,6 +98,7 @@ pub(super) fn start(
     workers.spawn("orphans_when_full", gc::orphans::condemn_when_full);
     workers.spawn("fault_report", verify::faults::report);
     workers.spawn("repair", repair::repair);
+    workers.spawn("census", repair::census::run);
     workers.spawn("moves", moves::carry_out);
     workers.spawn("drive_rejoin", drives::rejoin::reconcile);
     workers.spawn("checkpoint", drives::checkpoint);

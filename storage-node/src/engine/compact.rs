@@ -10,6 +10,9 @@
 //! Compaction drops dead fragments and their delete records, since no older copy remains. It
 //! preserves the fence and epoch, each blob's owner, commit mark and arrival time (PROTOCOLS 19),
 //! and known corruption.
+//!
+//! A fragment that fails its checksums may only have been misread, and may be needed to decode its
+//! stripe. A log is therefore not replaced until its corrupt fragments are rebuilt or deleted.
 
 mod choose;
 mod copy;
@@ -18,6 +21,7 @@ use std::collections::btree_map::Entry;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 
+use enfilade_core::bugs::Bug;
 use enfilade_placement::BlobId;
 
 use self::copy::Successor;
@@ -55,6 +59,9 @@ pub enum CompactError {
     /// repair.
     #[error("the shard log is damaged and must be repaired")]
     Damaged,
+    /// The log has corrupt fragments, whose stored bytes must be kept until they are repaired.
+    #[error("the shard log has corrupt fragments that must be repaired first")]
+    Corrupt,
     /// The live data does not fit in the free space.
     #[error("not enough free space to copy {0} bytes")]
     NoRoom(u64),
@@ -124,8 +131,10 @@ type CorruptFragments = Vec<(BlobId, Vec<(u32, u64)>)>;
 pub(crate) struct Step {
     /// Bytes that were copied.
     pub(crate) bytes: u64,
-    /// Corruption to record in the log before the switch.
+    /// Corruption to record in the log.
     pub(crate) rot: CorruptFragments,
+    /// Whether the successor lacks a fragment, and so cannot replace the log.
+    is_incomplete: bool,
     /// Whether all initially live data has been copied.
     pub(crate) copied: bool,
     /// Whether little enough is left for the switch.
@@ -147,6 +156,8 @@ pub(crate) struct Compaction {
     /// The log has been copied up to this offset.
     caught_up: u64,
     synced: u64,
+    /// Whether a fragment was left out because it failed its checksums.
+    is_incomplete: bool,
     /// Whether the successor has become the log.
     switched: bool,
     _turn: CompactionGuard,
@@ -167,12 +178,16 @@ impl Compaction {
         if log.row.damaged > 0 {
             return Err(CompactError::Damaged);
         }
+        let old = key.log(log.row.incarnation);
+        let marked = engine.told(engine.rows().all_bad(old, 1))?;
+        if !marked.is_empty() && !Bug::DiscardedSources.is_on() {
+            return Err(CompactError::Corrupt);
+        }
         let needed = log.tail.saturating_sub(log.row.dead + log.row.waste);
         if engine.device_space()?.available < needed {
             return Err(CompactError::NoRoom(needed));
         }
         let turn = CompactionGuard::take(engine, key)?;
-        let old = key.log(log.row.incarnation);
         let source = engine.log_file(old).map_err(unreadable)?;
         let mut next = Successor::create(engine, key)?;
         if log.row.fence > enfilade_placement::Epoch::default() {
@@ -193,6 +208,7 @@ impl Compaction {
             start: log.tail,
             caught_up: log.tail,
             synced: 0,
+            is_incomplete: false,
             switched: false,
             _turn: turn,
         })
@@ -216,6 +232,7 @@ impl Compaction {
         Ok(Step {
             bytes: self.next.log.tail - begun,
             rot,
+            is_incomplete: self.is_incomplete,
             ready: self.cursor.is_none() && end - self.caught_up <= SWITCH_BYTES,
             copied: self.cursor.is_none(),
         })
@@ -313,10 +330,8 @@ impl Compaction {
         self.catch_up(log.tail, u64::MAX, &mut rot)?;
         self.take_over_unlogged()?;
         self.engine.count_compacted(self.next.log.tail - begun);
-        if !rot.is_empty() {
-            return Err(CompactError::Unreadable(
-                "corrupt fragment at the tail of the log".to_owned(),
-            ));
+        if self.is_incomplete {
+            return Err(CompactError::Corrupt);
         }
         if !self.next.log.tail.is_multiple_of(BLOCK) {
             self.next.prove()?;
@@ -451,6 +466,9 @@ impl Engine {
             for (blob, found) in step.rot {
                 let old = self.with(held, |compaction| Ok(compaction.old)).await?;
                 self.enter_rot(old, blob, found).await?;
+            }
+            if step.is_incomplete {
+                return Err(CompactError::Corrupt);
             }
             throttle.spend(self, step.bytes).await;
             tries += u32::from(step.copied);

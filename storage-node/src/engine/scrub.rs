@@ -451,13 +451,14 @@ impl Engine {
         Ok(scrub.found)
     }
 
-    /// Compacts a damaged log while the index still knows its content.
+    /// Compacts a damaged log while the index still knows its content. One with corrupt fragments
+    /// waits for their repair, and for its next scrub.
     async fn write_out(self: &Arc<Self>, key: ShardKey, found: &ScrubStats) {
         if found.damaged == 0 {
             return;
         }
         match self.compact(key).await {
-            Ok(_) | Err(CompactError::Gone) => {}
+            Ok(_) | Err(CompactError::Gone | CompactError::Corrupt) => {}
             Err(error) => {
                 tracing::warn!(drive = %self.id, ?key, %error, "failed to compact damaged log");
             }

@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use enfilade_core::api::record::Layout;
-use enfilade_placement::{BlobId, Profile};
+use enfilade_core::api::root::RootView;
+use enfilade_placement::{BlobId, DriveId, DriveState, EnclosureState, Profile, Volume};
 
 use crate::api::read::{Completeness, InventoryBlob};
 use crate::api::shape::Shape;
@@ -34,6 +35,20 @@ impl PeerInventory {
             || self.at_least(Completeness::Referenced).len() >= profile.k()
     }
 
+    /// Whether waiting cannot reveal more: at least k members responded, so did all that are not
+    /// `given_up`, and none is in doubt.
+    pub(crate) fn is_final(&self, profile: Profile, given_up: &BTreeSet<usize>) -> bool {
+        let is_in_doubt = |knows: &Completeness| *knows == Completeness::InDoubt;
+        self.knows.len() >= profile.k()
+            && self.has_all_but(profile, given_up)
+            && !self.knows.values().any(is_in_doubt)
+    }
+
+    /// Whether every other member responded, except those that are `given_up`.
+    pub(crate) fn has_all_but(&self, profile: Profile, given_up: &BTreeSet<usize>) -> bool {
+        (&self.at_least(Completeness::Part) | given_up).len() + 1 == profile.width()
+    }
+
     /// No blobs, from members that know all and from others that know less.
     #[cfg(test)]
     pub(crate) fn of(complete: &[usize], less: Completeness, others: &[usize]) -> Self {
@@ -45,6 +60,22 @@ impl PeerInventory {
             knows: complete.chain(others).collect(),
         }
     }
+}
+
+/// The members, other than `own`, that are not waited for: vacant, out, replaced, or being rebuilt.
+pub(crate) fn given_up(view: &RootView, volume: &Volume, own: u8) -> BTreeSet<usize> {
+    let gone = |member: u8, id: DriveId| {
+        let drive = view.topology.drives.get(&id);
+        let enclosure = view.topology.enclosure_of(id);
+        let rebuilt = view.moves.intent(volume.id, member).is_some();
+        enclosure.is_some_and(|one| one.state == EnclosureState::Out)
+            || drive.is_some_and(|drive| drive.state == DriveState::Replaced)
+            || (rebuilt && drive.is_some_and(|drive| !drive.state.is_served()))
+    };
+    let members = (0..=u8::MAX).zip(&volume.members);
+    let others = members.filter(|(member, _)| *member != own);
+    let gone = others.filter(|(member, drive)| drive.is_none_or(|id| gone(*member, id)));
+    gone.map(|(member, _)| usize::from(member)).collect()
 }
 
 /// Whether the `complete` members together list every blob that has fragments in `member`. A small

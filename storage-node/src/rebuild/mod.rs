@@ -31,7 +31,7 @@ use crate::erasure::{Codec, ErasureError};
 use crate::host::{Budget, Host, Lease};
 
 pub(crate) use self::examine::{CorruptFragment, Examination, Finding, SuspectFragments};
-pub(crate) use self::heard::{PeerInventory, know_all};
+pub(crate) use self::heard::{PeerInventory, given_up, know_all};
 pub(crate) use self::sources::{Holding, Original, OwnerLookup, Sources};
 
 /// Rebuilt bytes per step, unless a single fragment is larger.

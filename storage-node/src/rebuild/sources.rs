@@ -116,6 +116,23 @@ impl Original {
         page(&self.source, after, limit).await
     }
 
+    /// Whether the shard may hold any of a blob's inclusive runs of stripes, corrupt or not.
+    ///
+    /// # Errors
+    /// If the request to its node fails.
+    pub(crate) async fn may_hold(
+        &self,
+        blob: BlobId,
+        runs: &[(u32, u32)],
+    ) -> Result<bool, ShardError> {
+        let before = blob.get().checked_sub(1).map(BlobId::new);
+        let page = self.blobs(before, 1).await?;
+        let held = page.blobs.iter().filter(|held| held.blob == blob);
+        let mut held = held.flat_map(|held| &held.stripes);
+        let is_wanted = |run: &(u32, u32)| runs.iter().any(|it| it.0 <= run.1 && run.0 <= it.1);
+        Ok(page.knows < Completeness::Referenced || held.any(is_wanted))
+    }
+
     /// Reads and verifies whole fragments of a blob, given as (stripe, length).
     ///
     /// # Errors

@@ -8,6 +8,8 @@ pub mod class;
 pub mod command;
 #[cfg(any(test, feature = "test-util"))]
 pub mod conformance;
+#[doc(hidden)]
+pub mod content;
 pub mod damage;
 pub mod device;
 pub mod document;

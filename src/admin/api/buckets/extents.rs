@@ -4,8 +4,7 @@
 //! contents of drives (PROTOCOLS 13, 22). Each page is linearizable, but the list is not a
 //! snapshot: concurrent writes and deletes may or may not appear.
 
-use std::borrow::Cow;
-
+pub use enfilade_core::api::content::blobs_of;
 use enfilade_core::api::key::ObjectKey;
 use enfilade_core::api::query::{ListedVersion, PAGE_MAX, PartsQuery, UploadsQuery, VersionsQuery};
 use enfilade_core::api::record::{Blob, Layout, ObjectRecord, Place, VersionKind};
@@ -20,8 +19,6 @@ use crate::model::extents::{BlobPlace, Cursor, ExtentPlace, ExtentsRequest, Page
 const CONCURRENCY: usize = 16;
 /// Keys per page; few enough to finish within the timeout.
 const KEYS: u32 = 500;
-/// Blob rows per metadata request.
-const BLOBS: usize = 1000;
 /// Upload parts per metadata request.
 const PARTS: u32 = 1000;
 
@@ -94,28 +91,6 @@ async fn of_version(
     let places = blobs.iter().filter_map(|blob| place(&key, blob));
     let places = places.map(|place| BlobPlace { on_tier, ..place }).collect();
     Ok(Some((places, (key, found.record))))
-}
-
-/// All local blobs of a version, including those that are stored in separate rows.
-pub async fn blobs_of<'a>(
-    metadata: &dyn MetadataClient,
-    bucket: BucketId,
-    key: &str,
-    record: &'a ObjectRecord,
-) -> MetadataResult<Cow<'a, [Blob]>> {
-    if let Some(blobs) = record.content.in_record() {
-        return Ok(Cow::Borrowed(blobs));
-    }
-    // A recall or a move stores the rows under a new stamp.
-    let (at, stamp) = (ObjectKey::new(bucket, key), record.content_stamp());
-    let (mut blobs, mut offset) = (Vec::new(), 0);
-    while blobs.len() < record.content.blob_count() {
-        let rows = metadata.blobs(&at, stamp, offset, BLOBS).await?;
-        let Some(last) = rows.last() else { break };
-        offset = last.offset + last.blob.len;
-        blobs.extend(rows.into_iter().map(|row| row.blob));
-    }
-    Ok(Cow::Owned(blobs))
 }
 
 async fn uploads(

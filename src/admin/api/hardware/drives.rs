@@ -73,18 +73,22 @@ async fn fail(
     let plan = dry_run(&facts, &Change::Fail(Subject::Drive(id)))
         .await?
         .shown;
-    let mut topology = facts.view.topology.clone();
+    let before = &facts.view.topology;
+    let mut topology = before.clone();
     if let Some(drive) = topology.drives.get_mut(&id) {
         drive.state = DriveState::Replaced;
     }
-    let present = facts.view.topology.is_present(id);
+    let present = before.is_present(id);
     let live = facts.volumes.iter();
     let live = live.filter(|one| one.state != VolumeState::Retired && one.member_of(id).is_some());
-    let (mut unreadable, mut at_risk) = (0usize, 0usize);
+    let (mut unreadable, mut stranded, mut at_risk) = (0usize, 0usize, 0usize);
     let live: Vec<_> = live.filter(|_| present).collect();
     let ledger = damage::rows_of(cluster.metadata.as_ref(), &live).await?;
     for volume in live {
         match damage::spare(&topology, volume, &ledger) {
+            None if damage::keeps_readable_blobs(before, &topology, volume, &ledger) => {
+                stranded += 1;
+            }
             None => unreadable += 1,
             Some(0) => at_risk += 1,
             Some(_) => {}
@@ -94,6 +98,13 @@ async fn fail(
         return Err(AdminError::conflict(format!(
             "{} would be unreadable without this drive: drain it instead",
             counted(unreadable, "volume", "volumes")
+        )));
+    }
+    if stranded > 0 && !request.force {
+        return Err(AdminError::conflict(format!(
+            "{} unreadable objects, which may not recover without this drive: see `enfilade \
+             status`, or use --force",
+            counted(stranded, "volume has", "volumes have")
         )));
     }
     if at_risk > 0 && !request.force {

@@ -3,10 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use enfilade_core::api::class::ClassCatalog;
-use enfilade_core::api::damage;
 use enfilade_core::api::moves::Subject;
 use enfilade_core::api::outlook::MoveForecast;
-use enfilade_core::api::root::{LedgerRange, RootView};
+use enfilade_core::api::root::RootView;
 use enfilade_core::env;
 use enfilade_host::plural::counted;
 use enfilade_placement::plan::pools::{self, ShardBytes};
@@ -129,26 +128,11 @@ pub(super) fn subjects(request: &MoveRequest) -> Result<Vec<Subject>, AdminError
 pub(super) struct DryRun {
     plan: plan::Plan,
     pub(super) shown: model::Plan,
-    /// See [`unrepairable_shards`].
-    unrepairable: usize,
 }
 
 impl DryRun {
     /// The objections to a drain, if any.
     pub(super) fn refusal(&self) -> Option<String> {
-        let discards = (self.unrepairable > 0).then(|| {
-            format!(
-                "the drain may permanently lose unreadable objects that have fragments in {}: \
-                 check cables and controllers, bring absent drives back, and wait until \
-                 `enfilade volume ledger` is empty",
-                counted(self.unrepairable, "shard", "shards")
-            )
-        });
-        let all = discards.into_iter().chain(self.planner_refusal());
-        all.reduce(|first, second| format!("{first}; {second}"))
-    }
-
-    fn planner_refusal(&self) -> Option<String> {
         let refusal = self.plan.allowed().err()?;
         let amount = match (refusal, self.shown.unplaced) {
             (Refusal::OneEnclosureLoses { .. }, _) => return Some(refusal.to_string()),
@@ -186,12 +170,6 @@ pub(super) async fn dry_run(facts: &Facts, change: &Change) -> Result<DryRun, Ad
     let catalog = facts.catalog();
     let labels = catalog.iter().flat_map(ClassCatalog::labels).collect();
     let (_, obstacle) = blocked::obstacle(facts, &topology, &leaving);
-    let mut unrepairable = 0;
-    if let Change::Drain(subjects) = change {
-        for subject in subjects {
-            unrepairable += unrepairable_shards(facts, &drives_of(&topology, *subject)?);
-        }
-    }
     let is_loss = matches!(change, Change::Fail(_));
     let planned = env::spawn_blocking(move || {
         let safe = |topology: &Topology, volumes: &[Volume]| {
@@ -234,40 +212,11 @@ pub(super) async fn dry_run(facts: &Facts, change: &Change) -> Result<DryRun, Ad
         plan::apply(&plan, &mut after);
         let after: Vec<Volume> = after.into_values().collect();
         shown.after.durability = safe(&topology, &after);
-        DryRun {
-            plan,
-            shown,
-            unrepairable,
-        }
+        DryRun { plan, shown }
     });
     planned
         .await
         .map_err(|error| AdminError::internal(format!("the planner failed: {error}")))
-}
-
-/// Counts the shards on `drives` that have bad fragments in a partly unreadable volume. Repair can
-/// salvage those fragments only where they are, and a move leaves them behind (PROTOCOLS 21).
-fn unrepairable_shards(facts: &Facts, drives: &[DriveId]) -> usize {
-    let known = facts
-        .ledger
-        .iter()
-        .filter(|row| row.what != LedgerRange::Whole);
-    let known = Vec::from_iter(known.cloned());
-    let listed = BTreeSet::from_iter(
-        known
-            .iter()
-            .map(|row| (row.volume, usize::from(row.member))),
-    );
-    let shards = |volume: &Volume| {
-        let is_bad = |(member, drive): &(usize, DriveId)| {
-            drives.contains(drive) && listed.contains(&(volume.id, *member))
-        };
-        match damage::spare(&facts.view.topology, volume, &known) {
-            None => volume.present().filter(is_bad).count(),
-            Some(_) => 0,
-        }
-    };
-    facts.ledger_volumes.iter().map(shards).sum()
 }
 
 /// The topology and the draining drives after a change.

@@ -163,6 +163,18 @@ impl Inventory {
         known.map_or_else(|| id.to_string(), |bucket| bucket.name.clone())
     }
 
+    /// The bucket and the key of a blob in a volume, if a member knows them.
+    pub(crate) async fn object_of(&self, volume: &Volume, blob: BlobId) -> Option<String> {
+        let shape = Shape {
+            blob,
+            profile: volume.profile,
+            layout: Layout::Full,
+        };
+        let mut held = self.members(volume, shape).await.into_iter().flatten();
+        let owner = held.find_map(|held| held.owner)?;
+        Some(format!("{}/{}", self.bucket(owner.at.bucket), owner.at.key))
+    }
+
     /// Selects the referenced blobs that have lost stripes.
     ///
     /// # Errors

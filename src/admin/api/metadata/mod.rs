@@ -2,7 +2,7 @@
 
 pub(super) mod groups;
 pub(super) mod inline_moves;
-mod inventory;
+pub(crate) mod inventory;
 pub(super) mod recovery;
 pub(crate) mod restore_check;
 mod stubs;

@@ -158,6 +158,9 @@ fn corrupt_fragments_of_one_stripe_add_up_with_absent_members() {
         let (all, left) = (status.volumes, status.tolerance_left.unwrap().m);
         let found = (all.unreadable, all.partly_unreadable, all.in_doubt, left);
         assert_eq!(found, expected, "{absent} {:?}", facts.ledger);
+        let classes = [all.whole, all.degraded, all.at_risk, all.unreadable];
+        assert_eq!(classes.iter().sum::<usize>(), all.total);
+        assert!(all.at_risk >= all.partly_unreadable, "{all:?}");
         for lines in [status.reasons, failures(&facts)] {
             let says = lines.iter().any(|one| one.contains("partly unreadable"));
             assert_eq!(says, expected.1 > 0, "{lines:?}");

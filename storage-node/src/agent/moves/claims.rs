@@ -4,16 +4,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use enfilade_core::api::damage;
-use enfilade_core::api::root::{LedgerRange, RootView};
-use enfilade_placement::{BlobId, DriveId, Volume, VolumeState};
+use enfilade_core::api::moves::{MoveOrder, Reason};
+use enfilade_core::api::root::{LedgerRange, RootCommand, RootView};
+use enfilade_core::bugs::Bug;
+use enfilade_placement::{BlobId, DriveId, DriveState, Volume, VolumeState};
 use parking_lot::{Mutex, MutexGuard};
 
 use super::superseded::is_superseded;
 use crate::agent::Context;
 use crate::agent::repair::RepairError;
 use crate::agent::verify::faults;
+use crate::api::Cause;
 use crate::api::read::InventoryBlob;
 use crate::engine::{Engine, ShardKey};
+use crate::rebuild::Original;
 
 /// Tracks the local shards that are not yet, or no longer, members of their volume.
 #[derive(Default)]
@@ -147,9 +151,10 @@ pub(in crate::agent) async fn drop_left(
     if volume.state == VolumeState::Retired || !elsewhere || !there {
         return;
     }
-    match is_needed(context, engine, key, &volume).await {
-        Ok(false) => {}
-        Ok(true) => return,
+    match need(context, engine, key, &volume).await {
+        Ok(Need::None) => {}
+        Ok(Need::Keep) => return,
+        Ok(Need::Member) => return take_back(context, engine, key, &volume).await,
         Err(error) => {
             let drive = engine.id();
             return tracing::warn!(%drive, ?key, %error, "failed to check moved shard; keeping it");
@@ -168,24 +173,64 @@ pub(in crate::agent) async fn drop_left(
     }
 }
 
-/// Whether a shard left behind may hold fragments that exist nowhere else: those that the ledger
-/// lists for its member and, after a restore, any that the member lacks (PROTOCOLS 9).
-async fn is_needed(
+/// The use that a shard left behind may still have.
+enum Need {
+    None,
+    /// It may hold fragments that exist nowhere else.
+    Keep,
+    /// It holds fragments that its member lacks, and that the other members cannot replace.
+    Member,
+}
+
+/// Makes a shard that was left behind the member again, by an ordinary move: only members are read.
+/// That happens when a drive returns after it was rebuilt without some of its stripes.
+async fn take_back(context: &Context, engine: &Arc<Engine>, key: ShardKey, volume: &Volume) {
+    let (drive, view) = (engine.id(), context.view());
+    let state = view.topology.drives.get(&drive).map(|drive| drive.state);
+    // The root group would skip the order at every round.
+    if state != Some(DriveState::Healthy) || view.moves.leaving(&view.topology).contains(&drive) {
+        return;
+    }
+    let order = MoveOrder {
+        volume: key.volume,
+        member: key.member,
+        from: volume
+            .members
+            .get(usize::from(key.member))
+            .copied()
+            .flatten(),
+        to: drive,
+        reason: Reason::Spread,
+    };
+    match super::tell(context, RootCommand::BeginMoves(vec![order])).await {
+        Ok(()) => tracing::info!(%drive, ?key, "asked to move a shard back to its last fragments"),
+        Err(error) => tracing::warn!(%drive, ?key, %error, "failed to move a shard back"),
+    }
+}
+
+/// Looks for the fragments that the ledger lists for the shard's member, marked or not, and after a
+/// restore for any that the member lacks (PROTOCOLS 9).
+async fn need(
     context: &Context,
     engine: &Arc<Engine>,
     key: ShardKey,
     volume: &Volume,
-) -> Result<bool, RepairError> {
+) -> Result<Need, RepairError> {
     let rows = damage::rows_of(context.metadata.as_ref(), &[volume]).await?;
+    let (view, nodes) = (context.view(), context.nodes.as_ref());
+    let member = Original::of(&view, nodes, volume, key.member, Cause::Repair);
+    let unreadable = damage::unreadable_blobs(&view.topology, volume, &rows);
+    let mut need = Need::None;
     for row in rows.iter().filter(|row| row.member == key.member) {
         let LedgerRange::Stripes { blob, first, last } = row.what else {
-            return Ok(true);
+            return Ok(Need::Keep);
         };
         let before = blob.get().checked_sub(1).map(BlobId::new);
         let (held, _) = engine.inventory(key, before, 1).await?;
         let has = |held: &InventoryBlob| {
-            let mut stripes = held.fragments().map(|(stripe, _)| stripe);
-            stripes.any(|stripe| (first..=last).contains(&stripe) && !held.bad.contains(&stripe))
+            let is_discarded = Bug::DiscardedSources.is_on() && !held.bad.is_empty();
+            let mut runs = held.stripes.iter();
+            runs.any(|run| run.0 <= last && first <= run.1) && !is_discarded
         };
         let Some(held) = held.iter().find(|held| held.blob == blob) else {
             continue;
@@ -196,23 +241,37 @@ async fn is_needed(
             Some(owner) if context.metadata.blob(&owner.at, blob).await?.is_none() => {
                 // Orphan collection decides, and removes the entry.
                 if !held.committed {
-                    return Ok(true);
+                    need = Need::Keep;
+                    continue;
                 }
                 faults::forget(context, &BTreeSet::from([(volume.id, blob)])).await?;
             }
-            _ if has(held) => return Ok(true),
+            _ if has(held) => {
+                if let Some(member) = member.as_ref().filter(|_| unreadable.contains(&blob))
+                    && !member.may_hold(blob, &[(first, last)]).await?
+                {
+                    return Ok(Need::Member);
+                }
+                need = Need::Keep;
+            }
             _ => {}
         }
+    }
+    if matches!(need, Need::Keep) {
+        return Ok(need);
     }
     if context.keeps_unnamed() {
         let in_doubt = rows.iter().any(|row| row.what == LedgerRange::Whole);
         if in_doubt || !is_superseded(context, engine, key, volume).await? {
-            return Ok(true);
+            return Ok(Need::Keep);
         }
     }
     // Ledger rows are looked up by member drive, so a concurrent flip could have hidden some.
     let now = context.metadata.volumes(&[volume.id]).await?;
-    Ok(now.iter().all(|now| now.epoch != volume.epoch))
+    Ok(match now.iter().any(|now| now.epoch == volume.epoch) {
+        true => Need::None,
+        false => Need::Keep,
+    })
 }
 
 /// Drops a shard of a retired volume unless it is claimed (PROTOCOLS 19). Returns whether it was

@@ -165,8 +165,12 @@ impl ShardRepair {
                         _ => Reference::Nowhere,
                     });
                 }
+                // Only a record can settle it now: a silent member may have a commit mark.
                 OwnerLookup::Nowhere | OwnerLookup::Unsure => {
-                    return Err(RepairError::OwnerUnknown(id));
+                    let unknown = || RepairError::OwnerUnknown(id);
+                    let owner = context.ledger.owner(id).ok_or_else(unknown)?;
+                    let blob = context.metadata.blob(&owner.at, id).await?;
+                    return Ok(Reference::Held(Box::new(blob.ok_or_else(unknown)?), owner));
                 }
             },
         };

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use enfilade_core::api::record::Blob;
 use enfilade_core::api::root::{LedgerRange, RootCommand};
-use enfilade_placement::{BlobId, DriveState};
+use enfilade_placement::BlobId;
 use futures::stream::{self, StreamExt};
 
 use super::{RepairError, ShardRepair, tell};
@@ -13,7 +13,7 @@ use crate::agent::verify::faults;
 use crate::api::Owner;
 use crate::api::read::InventoryBlob;
 use crate::engine::TrafficClass;
-use crate::rebuild::{BLOBS_AT_ONCE, Rebuild, RebuildError, Target};
+use crate::rebuild::{BLOBS_AT_ONCE, Rebuild, RebuildError, Target, given_up};
 
 /// Blobs per page of a remote inventory, and of the local one. The local page is larger because it
 /// must cover the union of the remote pages.
@@ -22,27 +22,36 @@ const HERE: usize = 1024;
 /// With more pending ranges than this, the ledger keeps listing the shard as a whole.
 pub(in crate::agent) const WAITING_MAX: usize = 1000;
 
+/// Inclusive runs of stripes, by blob.
+pub(super) type Runs = BTreeMap<BlobId, BTreeSet<(u32, u32)>>;
+
 /// A blob that cannot be repaired yet: its id, its owner if known, and runs of its stripes.
 type PendingBlob = (BlobId, Option<Box<Owner>>, Vec<(u32, u32)>);
 
 /// Pending blobs. Stops growing once it has more ranges than the ledger accepts.
 #[derive(Default)]
-struct PendingBlobs {
-    list: Vec<PendingBlob>,
-    count: usize,
+pub(super) struct PendingBlobs {
+    pub(super) list: Vec<PendingBlob>,
+    pub(super) count: usize,
 }
 
 /// The result of one pass over a shard.
 #[derive(Default)]
-struct Walk {
+pub(super) struct Walk {
     /// Blobs that are not referenced yet, or that no member holds.
-    waits: PendingBlobs,
+    pub(super) waits: PendingBlobs,
     /// Referenced blobs with too few readable fragments.
-    lacks: PendingBlobs,
+    pub(super) lacks: PendingBlobs,
     /// The error of the last blob in `lacks`.
-    lost: Option<RepairError>,
+    pub(super) lost: Option<RepairError>,
     /// The last error of any other kind.
     left: Option<RepairError>,
+    /// The inventories, if they might not name every blob.
+    pub(super) unsure: Option<RepairError>,
+    /// Whether fewer than k members responded at some point.
+    pub(super) had_too_few: bool,
+    /// Whether a member that is silent or in doubt may tell more later.
+    pub(super) may_learn: bool,
 }
 
 impl Walk {
@@ -101,7 +110,17 @@ impl ShardRepair {
     ) -> Result<(), RepairError> {
         let key = self.target.key;
         let damage = self.target.engine.damage(key);
-        let walk = self.walk(context, rebuild).await?;
+        let shard = (self.target.engine.id(), key);
+        let census = context.census.result(shard, damage)?;
+        let is_sure = census.is_some();
+        let walk = self.walk(context, rebuild, census.unwrap_or_default());
+        let walk = walk.await?;
+        if let Some(unsure) = walk.unsure.filter(|_| !is_sure) {
+            if !walk.may_learn {
+                context.census.request(shard);
+            }
+            return Err(unsure);
+        }
         let mut waiting = self.still(context, walk.waits).await?;
         waiting.extend(walk.lacks.ranges());
         if waiting.len() > WAITING_MAX {
@@ -121,76 +140,38 @@ impl ShardRepair {
             drive: self.target.engine.id(),
             ranges: waiting,
         };
-        tell(context, command).await
+        tell(context, command).await?;
+        context.census.forget(shard);
+        Ok(())
     }
 
-    /// Rebuilds everything that the other members or the ledger show this shard should hold.
-    /// Returns the ranges that are still missing because they are unreferenced or have too few
-    /// sources. The list is incomplete if it exceeds the ledger's limit for a shard.
-    ///
-    /// One unrecoverable stripe must not leave all the others with reduced redundancy. It is
-    /// skipped only if the member's current drive cannot supply it either, because that drive may
-    /// hold the last copy.
-    pub(in crate::agent) async fn make_whole(
+    /// Visits every blob that the other members, the ledger or `known` name for the shard, and
+    /// repairs what it can.
+    pub(super) async fn walk(
         &self,
         context: &Context,
         rebuild: &Rebuild,
-    ) -> Result<Vec<LedgerRange>, RepairError> {
-        let walk = self.walk(context, rebuild).await?;
-        let mut lacks = self.still(context, walk.waits).await?;
-        let Some(lost) = walk.lost else {
-            return Ok(lacks);
-        };
-        // This many losses suggest unreachable members instead.
-        if walk.lacks.count > WAITING_MAX {
-            return Err(lost);
-        }
-        let mut listed = self.listed(context).await?;
-        for (blob, _, runs) in walk.lacks.list {
-            let runs = self.lacking_now(blob, runs.into_iter().collect()).await?;
-            let faulty = listed.remove(&blob).unwrap_or_default();
-            // A fragment that was copied and is merely suspect is still readable at the source.
-            let copied = self
-                .here(blob)
-                .await?
-                .is_some_and(|here| !here.bad.is_empty());
-            let hope = copied || !without(runs.clone(), faulty).is_empty();
-            if hope && !self.is_given_up(context) {
-                return Err(lost);
-            }
-            let range = |run: (u32, u32)| LedgerRange::stripes(blob, run.0..=run.1);
-            lacks.extend(runs.into_iter().map(range));
-        }
-        Ok(lacks)
-    }
-
-    /// Whether the member is vacant, or an operator has failed or replaced its drive.
-    fn is_given_up(&self, context: &Context) -> bool {
-        let (view, member) = (context.view(), usize::from(self.target.key.member));
-        let drive = self.volume.members.get(member).copied().flatten();
-        let state = |drive| view.topology.drives.get(&drive).map(|drive| drive.state);
-        drive.is_none_or(|drive| state(drive) == Some(DriveState::Replaced))
-    }
-
-    /// Visits every blob that the shard should hold and repairs what it can.
-    ///
-    /// If the members with complete inventories might not cover every blob, the known blobs are
-    /// rebuilt but the pass fails.
-    async fn walk(&self, context: &Context, rebuild: &Rebuild) -> Result<Walk, RepairError> {
+        known: Runs,
+    ) -> Result<Walk, RepairError> {
         let (mut after, mut walk) = (None, Walk::default());
         let mut listed = self.listed(context).await?;
+        for (blob, runs) in known {
+            listed.entry(blob).or_default().extend(runs);
+        }
         let (profile, member) = (self.volume.profile, usize::from(self.target.key.member));
-        let mut unsure = None;
+        let given_up = given_up(&context.view(), &self.volume, self.target.key.member);
         loop {
             if self.target.pace == Some(TrafficClass::Moves) {
                 drop(rebuild.host.share.turn().await);
             }
             let heard = self.sources.hear(after, PAGE).await;
+            walk.had_too_few |= heard.knows.len() < profile.k();
+            walk.may_learn |= !heard.is_final(profile, &given_up);
             if !heard.names_all(profile, member) {
-                unsure = Some(RepairError::TooFewAnswer(heard.knows));
+                walk.unsure = Some(RepairError::TooFewAnswer(heard.knows));
             }
             let end = heard.end;
-            let mut stripes: BTreeMap<BlobId, BTreeSet<(u32, u32)>> = BTreeMap::new();
+            let mut stripes = Runs::new();
             let mut owners = BTreeMap::new();
             for held in heard.blobs {
                 owners.extend(held.owner.map(|owner| (held.blob, Box::new(owner))));
@@ -223,7 +204,7 @@ impl ShardRepair {
                 None => break,
             }
         }
-        walk.left.take().or(unsure).map_or(Ok(walk), Err)
+        walk.left.take().map_or(Ok(walk), Err)
     }
 
     /// Marks copied fragments for rebuilding because they may be silently corrupt (PROTOCOLS 18).
@@ -245,7 +226,7 @@ impl ShardRepair {
     }
 
     /// The ranges that are still pending. Blobs may have been deleted during the pass.
-    async fn still(
+    pub(super) async fn still(
         &self,
         context: &Context,
         waits: PendingBlobs,
@@ -270,12 +251,9 @@ impl ShardRepair {
     }
 
     /// The shard's stripe ranges in the ledger, by blob.
-    async fn listed(
-        &self,
-        context: &Context,
-    ) -> Result<BTreeMap<BlobId, BTreeSet<(u32, u32)>>, RepairError> {
+    pub(super) async fn listed(&self, context: &Context) -> Result<Runs, RepairError> {
         let (volume, member) = (self.volume.id, self.target.key.member);
-        let mut listed: BTreeMap<BlobId, BTreeSet<(u32, u32)>> = BTreeMap::new();
+        let mut listed = Runs::new();
         for row in faults::rows_of(context, &BTreeSet::from([volume])).await? {
             if let LedgerRange::Stripes { blob, first, last } = row.what
                 && row.member == member
@@ -297,7 +275,7 @@ impl ShardRepair {
     }
 
     /// Like [`ShardRepair::lacking`], but reads the current inventory.
-    async fn lacking_now(
+    pub(super) async fn lacking_now(
         &self,
         blob: BlobId,
         runs: BTreeSet<(u32, u32)>,

@@ -3,7 +3,9 @@
 //!
 //! A stripe with enough fragments on other members is rebuilt as if it were referenced. A stripe
 //! that a member with a complete inventory never received was not acknowledged (PROTOCOLS 11), and
-//! never will be once the volume is sealed, so it needs no repair. The rest stay in the ledger.
+//! never will be once the volume is sealed, so it needs no repair. The rest stay in the ledger
+//! for a minute. Then the blob is condemned: it must not be committed with too few fragments, and
+//! its entry would otherwise keep the cluster unhealthy until it is dropped as an orphan.
 //!
 //! After a restore, all members are in the ledger at once, so none can prove anything to another,
 //! and orphan collection is off for a week. A blob with too few fragments is then condemned here.
@@ -34,8 +36,28 @@ enum Verdict {
 }
 
 impl ShardRepair {
-    /// Repairs as many of the given unreferenced stripes as possible.
+    /// Repairs the given unreferenced stripes, or condemns their blob if that keeps failing.
     pub(super) async fn repair_unreferenced(
+        &self,
+        context: &Context,
+        rebuild: &Rebuild,
+        (id, owner): (BlobId, Box<Owner>),
+        runs: &[(u32, u32)],
+    ) -> Result<(), RepairError> {
+        let outcome = self.rebuild_unreferenced(context, rebuild, (id, owner), runs);
+        let outcome = outcome.await;
+        if let Err(RepairError::NotYetReferenced(_, owner)) = &outcome
+            && context.ledger.is_overdue(id, context.now())
+            && condemn(context, id, owner).await?
+        {
+            tracing::info!(blob = %id, "condemned an uncommitted blob that lacks fragments");
+            return Ok(());
+        }
+        outcome
+    }
+
+    /// Rebuilds as many of the stripes as possible.
+    async fn rebuild_unreferenced(
         &self,
         context: &Context,
         rebuild: &Rebuild,

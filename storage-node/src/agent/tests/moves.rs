@@ -485,48 +485,6 @@ async fn a_dead_blob_whose_garbage_was_lost_is_dropped_within_the_period() {
     ward.stop().await;
 }
 
-#[tokio::test(start_paused = true)]
-async fn a_stripe_that_cannot_be_rebuilt_holds_its_shard_up_only_while_its_drive_may_come_back() {
-    let (mut ward, written) = sealed().await;
-    let blob = written[0].0.id;
-    lose(&mut ward, 2).await;
-    ward.rot(0, blob, 4);
-    ward.rot(2, blob, 4);
-    begin(&ward, 1, Reason::Repair).await;
-    let metrics = ward.stations[&SPARE].node.host().metrics();
-    until("it was tried", || async {
-        metrics.repair.put_off.get() > 0
-    })
-    .await;
-    let (drive, state) = (DriveId::new(2), DriveState::Replaced);
-    assert_eq!(now(&ward).await.members[1], Some(drive));
-    root(&ward.metadata, RootCommand::SetDrive { drive, state }).await;
-    until_moved(&ward, 1).await;
-    assert_whole(&ward, 1, &written[1..]).await;
-    let mut rows = ward.ledger().await;
-    rows.retain(|row| row.member == 1);
-    // All that was to be rebuilt in one step with it.
-    assert_eq!(rows, [ward.row(1, LedgerRange::stripes(blob, 0..=4))]);
-    ward.stop().await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_stripe_that_is_lost_everywhere_holds_up_no_drain() {
-    let (ward, written) = sealed().await;
-    let blob = written[0].0.id;
-    (0..3).for_each(|member| ward.rot(member, blob, 4));
-    begin(&ward, 1, Reason::Drain).await;
-    until_moved(&ward, 1).await;
-    assert_whole(&ward, 1, &written[1..]).await;
-    let lacks = ward.row(1, LedgerRange::stripes(blob, 4..=4));
-    assert!(ward.ledger().await.contains(&lacks));
-    until("the old shard, which lacks it too, is dropped", || async {
-        engine_of(&ward, 2).shard_stats(ward.key(1)).is_none()
-    })
-    .await;
-    ward.stop().await;
-}
-
 /// Starts the week that follows a restore, and waits until the node of member 1 has noticed.
 async fn finish_restore(ward: &Ward) {
     ward.metadata.set_recovery(Recovery {

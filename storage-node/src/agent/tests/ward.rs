@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use enfilade_core::api::command::{Conditions, KeyOp, NewObject, WriteRequest};
+use enfilade_core::api::command::{Conditions, KeyOp, NewObject, Outcome, WriteRequest};
 use enfilade_core::api::key::ObjectKey;
 use enfilade_core::api::memory::MemoryMetadata;
 use enfilade_core::api::record::{Attributes, Blob, Extent, Layout, Place};
@@ -239,6 +239,10 @@ impl Ward {
     }
 
     pub(super) async fn commit(&self, blob: &Blob) {
+        self.try_commit(blob).await.unwrap();
+    }
+
+    pub(super) async fn try_commit(&self, blob: &Blob) -> Outcome {
         let object = NewObject {
             etag: "e".to_owned(),
             modified_ms: 0,
@@ -251,10 +255,14 @@ impl Ward {
             object,
             conditions: Conditions::default(),
         };
-        self.key_op(blob.id, op).await;
+        self.try_key_op(blob.id, op).await
     }
 
     pub(super) async fn key_op(&self, blob: BlobId, op: KeyOp) {
+        self.try_key_op(blob, op).await.unwrap();
+    }
+
+    async fn try_key_op(&self, blob: BlobId, op: KeyOp) -> Outcome {
         let request = WriteRequest {
             request: RequestId::new(rand::random()),
             bucket: self.bucket.id,
@@ -262,7 +270,7 @@ impl Ward {
             key: self.owner(blob.get()).at.key,
             op,
         };
-        self.metadata.write(request).await.unwrap().unwrap();
+        self.metadata.write(request).await.unwrap()
     }
 
     pub(super) fn rot(&self, member: u8, blob: BlobId, stripe: u32) {

@@ -24,6 +24,9 @@ const ROWS_PER_REPORT: usize = 500;
 const OWNERS_MAX: usize = 10_000;
 /// How long to wait before rereading a blob whose corrupt fragments could not be identified.
 const UNCLEAR: Duration = Duration::from_secs(3600);
+/// How long a blob may keep a ledger entry open by being neither committed nor dropped. A commit
+/// follows the last append within seconds.
+const UNCOMMITTED: Duration = Duration::from_secs(60);
 
 /// The agent's local state about the ledger.
 #[derive(Default)]
@@ -38,6 +41,8 @@ pub(crate) struct LedgerNotes {
     /// The owners of the blobs that this node has entered. The members may drop a blob before its
     /// entry is committed, and then nobody else can name its owner.
     owners: Mutex<BTreeMap<BlobId, Owner>>,
+    /// When each uncommitted blob first could not be repaired.
+    uncommitted: Mutex<BTreeMap<BlobId, Duration>>,
 }
 
 #[derive(Default)]
@@ -69,6 +74,16 @@ impl LedgerNotes {
         let unclear = self.unclear.lock();
         let at = unclear.get(&blob);
         at.is_some_and(|at| now.saturating_sub(*at) < UNCLEAR)
+    }
+
+    /// Notes that an uncommitted blob cannot be repaired, and returns whether that has lasted too
+    /// long.
+    pub(crate) fn is_overdue(&self, blob: BlobId, now: Duration) -> bool {
+        let mut uncommitted = self.uncommitted.lock();
+        if uncommitted.len() >= OWNERS_MAX && !uncommitted.contains_key(&blob) {
+            uncommitted.pop_first();
+        }
+        now.saturating_sub(*uncommitted.entry(blob).or_insert(now)) >= UNCOMMITTED
     }
 
     pub(crate) fn keep_owner(&self, blob: BlobId, owner: Owner) {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use enfilade_core::bugs::Bug;
 use enfilade_placement::{BlobId, Epoch};
 
 use super::{CompactError, Compaction, CorruptFragments, unreadable};
@@ -13,7 +14,7 @@ use crate::engine::record::{Body, Record, Run};
 use crate::engine::rows::{FreedRange, LogId, PlacedRecord, RunRow, ShardKey, ShardRow};
 use crate::engine::unlogged::Change;
 use crate::engine::{Engine, EngineError, lock};
-use crate::erasure::checksum::{FragmentSeed, fragment_checksums, verify};
+use crate::erasure::checksum::{FragmentSeed, verify};
 
 /// The output log of a compaction in progress.
 pub(super) struct Successor {
@@ -157,8 +158,7 @@ fn failed(engine: &Engine, error: &DriveError) -> CompactError {
 }
 
 impl Compaction {
-    /// Copies a run, verifying each fragment. Corrupt fragments are copied unchanged and stay
-    /// marked as corrupt.
+    /// Copies a run with its marks, unless one of its fragments fails its checksums.
     pub(super) fn copy_run(
         &mut self,
         blob: BlobId,
@@ -190,16 +190,19 @@ impl Compaction {
                 .get(index as usize)
                 .filter(|header| header.len == len);
             let whole = header.is_some_and(|header| verify(seed, &read, &header.checksums).is_ok());
-            if !whole && !bad.contains(&stripe) {
+            if !whole {
                 found.push((stripe, at));
             }
-            let mut bytes = read;
-            bytes.resize(len as usize, 0);
-            fragments.push(match header {
-                Some(header) => header.clone(),
-                None => spoilt(seed, &bytes),
-            });
-            payload.push(Bytes::from(bytes));
+            fragments.extend(header.cloned());
+            payload.push(Bytes::from(read));
+        }
+        let is_copied = Bug::DiscardedSources.is_on() && fragments.len() == payload.len();
+        if !found.is_empty() && !is_copied {
+            // A deleted fragment fails too, once its space is freed.
+            let runs = engine.told(rows.runs(self.old, blob, (first, last)))?;
+            self.is_incomplete |= runs.iter().any(|(_, now)| now.record == run.record);
+            rot.push((blob, found));
+            return Ok(());
         }
         let new = self.next.knows(blob)?.is_none();
         let body = Body::Append {
@@ -216,9 +219,6 @@ impl Compaction {
         if !bad.is_empty() {
             let runs: Vec<Run> = bad.iter().map(|stripe| (*stripe, *stripe)).collect();
             self.next.write(Body::Bad { blob, runs }, &[], 0)?;
-        }
-        if !found.is_empty() {
-            rot.push((blob, found));
         }
         Ok(())
     }
@@ -316,14 +316,5 @@ impl Compaction {
             true => Ok(()),
             false => self.next.write(Body::Commit { marks: new }, &[], 0),
         }
-    }
-}
-
-/// Builds a replacement for a lost fragment header, with checksums that deliberately fail.
-fn spoilt(seed: FragmentSeed, bytes: &[u8]) -> FragmentHeader {
-    let checksums: Vec<u32> = fragment_checksums(seed, bytes).map(|sum| !sum).collect();
-    FragmentHeader {
-        len: u32::try_from(bytes.len()).unwrap_or(u32::MAX),
-        checksums,
     }
 }

@@ -271,6 +271,18 @@ impl Engine {
         Ok(true)
     }
 
+    /// Durably records that a log may lack anything, until [`Engine::accounted`].
+    ///
+    /// # Errors
+    /// If the drive has failed or is full.
+    pub(crate) async fn distrust(
+        self: &Arc<Self>,
+        key: ShardKey,
+        epoch: Epoch,
+    ) -> Result<(), EngineError> {
+        self.order(key, Work::Lost(epoch)).await.map(drop)
+    }
+
     /// Runs `act` on the committer's thread, between groups.
     async fn alone<T: Clone + Default + Send + 'static>(
         self: &Arc<Self>,

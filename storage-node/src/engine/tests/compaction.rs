@@ -55,6 +55,8 @@ async fn what_is_live_stays_and_what_is_dead_goes() {
     let (file, offset) = rig.engine.locate(shard, BlobId::new(4), 2).unwrap();
     rig.drive.rot(&file, offset);
     assert_eq!(rig.read(shard, 4, 2).await, Err(FragmentFault::Corrupt));
+    assert_eq!(rig.engine.compact(shard).await, Err(CompactError::Corrupt));
+    delete(4, vec![(2, 2)]).await.unwrap();
     let before = log_len(&rig, shard);
     let seen = |rig: &Rig| -> BlobRow {
         let log = rig.engine.log_id(shard).unwrap();
@@ -88,7 +90,7 @@ async fn what_is_live_stays_and_what_is_dead_goes() {
         assert_eq!(rig.read(shard, 2, 11).await, Ok(fragment(2, 11)));
         assert_eq!(rig.read(shard, 3, 2).await, Err(FragmentFault::Missing));
         assert_eq!(rig.read(shard, 3, 7).await, Ok(fragment(3, 7)));
-        assert_eq!(rig.read(shard, 4, 2).await, Err(FragmentFault::Corrupt));
+        assert_eq!(rig.read(shard, 4, 2).await, Err(FragmentFault::Missing));
         assert_eq!(rig.read(shard, 4, 3).await, Ok(fragment(4, 3)));
     }
     rig.append(shard, 3, 9, 0..2).await.unwrap();
@@ -168,7 +170,7 @@ async fn requests_go_on_while_a_log_is_compacted() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn rot_that_compaction_comes_across_is_entered_and_stays_known() {
+async fn a_log_is_kept_until_the_rot_that_compaction_comes_across_is_repaired() {
     let mut rig = Rig::new();
     let shard = key(1, 0);
     rig.append(shard, 1, 2, 0..4).await.unwrap();
@@ -180,26 +182,33 @@ async fn rot_that_compaction_comes_across_is_entered_and_stays_known() {
     let log = rig.engine.log_id(shard).unwrap();
     let runs = rig.engine.rows().runs(log, BlobId::new(4), (0, 9)).unwrap();
     assert!(rig.drive.rot(&file, runs[0].1.record + 40));
-    rig.engine.compact(shard).await.unwrap();
     let bad = |stripe, blob| Fault {
         key: shard,
         fragment: Some((BlobId::new(blob), stripe)),
     };
     let expected = [bad(2, 2), bad(0, 4), bad(1, 4), bad(2, 4), bad(3, 4)];
-    for round in 0..3 {
-        assert_eq!(rig.engine.faults(99).unwrap(), expected);
-        assert_eq!(rig.read(shard, 2, 1).await, Ok(fragment(2, 1)));
-        assert_eq!(rig.read(shard, 4, 1).await, Err(FragmentFault::Corrupt));
-        assert_eq!(rig.read(shard, 6, 3).await, Ok(fragment(6, 3)));
-        match round {
-            0 => rig.crash(5).await,
-            _ => rig.reopen_without_index().await,
+    for repaired in [0, 0, 4] {
+        if repaired > 0 {
+            rig.append(shard, 1, repaired, 0..4).await.unwrap();
         }
+        let refused = rig.engine.compact(shard).await;
+        assert_eq!(refused, Err(CompactError::Corrupt));
+        assert_eq!(rig.engine.log_id(shard), Some(log));
+        assert!(rig.drive.content(&shard.successor()).is_none());
+        let left = if repaired > 0 { 1 } else { expected.len() };
+        assert_eq!(rig.engine.faults(99).unwrap(), expected[..left]);
+        assert_eq!(rig.read(shard, 2, 1).await, Ok(fragment(2, 1)));
     }
-    rig.append(shard, 1, 4, 0..4).await.unwrap();
+    rig.append(shard, 1, 2, 2..3).await.unwrap();
     rig.engine.compact(shard).await.unwrap();
-    assert_eq!(rig.engine.faults(99).unwrap(), expected[..1]);
-    assert_eq!(rig.read(shard, 4, 1).await, Ok(fragment(4, 1)));
+    rig.reopen_without_index().await;
+    assert_eq!(rig.engine.faults(99).unwrap(), []);
+    for (blob, stripe) in [(2, 2), (4, 1), (6, 3)] {
+        assert_eq!(
+            rig.read(shard, blob, stripe).await,
+            Ok(fragment(blob, stripe))
+        );
+    }
 }
 
 #[tokio::test(start_paused = true)]

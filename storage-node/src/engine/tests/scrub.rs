@@ -63,9 +63,17 @@ async fn rot_in_bytes_and_headers_is_found_and_entered_once() {
     assert_eq!((found.corrupt, found.damaged), (5, 1));
     let mut expected = vec![bad(shard, 2, 2)];
     expected.extend((0..4).map(|stripe| bad(shard, 4, stripe)));
+    // The log stays as it is until its fragments are repaired.
+    let found = rig.engine.scrub(shard).await.unwrap();
+    assert_eq!((found.corrupt, found.damaged), (0, 1));
+    assert_eq!(rig.engine.faults(99).unwrap(), expected);
+    assert_eq!(rig.engine.log_id(shard), Some(log));
+    rig.append(shard, 1, 2, 2..3).await.unwrap();
+    rig.append(shard, 1, 4, 0..4).await.unwrap();
+    rig.engine.scrub(shard).await.unwrap();
     // The damage was written out of the log: without the index nothing is unknown.
     for round in 0..2 {
-        assert_eq!(rig.engine.faults(99).unwrap(), expected, "{round}");
+        assert_eq!(rig.engine.faults(99).unwrap(), [], "{round}");
         let found = rig.engine.scrub(shard).await.unwrap();
         assert_eq!((found.corrupt, found.damaged), (0, 0));
         rig.reopen_without_index().await;

@@ -4,6 +4,7 @@ use enfilade_placement::{ClusterId, Generation, Incarnation};
 
 use super::*;
 use crate::drive::superblock::{self, Superblock};
+use crate::engine::compact::CompactError;
 
 fn bad(shard: ShardKey, blob: u128, stripe: u32) -> Fault {
     Fault {
@@ -67,41 +68,48 @@ async fn scrub_goes_past_unreadable_sectors_and_enters_what_they_held() {
     let (mut rig, shard) = spoilt().await;
     let found = rig.engine.scrub(shard).await.unwrap();
     assert_eq!((found.corrupt, found.damaged), (2, 1));
-    let mut lost = vec![(2, 2), (4, 1)];
+    let lost = [(2, 2), (4, 1)];
     check(&rig, shard, &lost).await;
-    // The damage was written out of the log, and what was found is durable.
-    for round in 0..3 {
+    // What was found is durable, and the log is kept in case its sectors read again.
+    for round in 0..2 {
         let found = rig.engine.scrub(shard).await.unwrap();
-        assert_eq!((found.corrupt, found.damaged), (0, 0), "{round}");
-        match round {
-            0 => rig.reopen_without_index().await,
-            1 => rig.crash(5).await,
-            _ => {}
-        }
+        assert_eq!((found.corrupt, found.damaged), (0, 1), "{round}");
+        rig.crash(5).await;
         check(&rig, shard, &lost).await;
     }
-    // Repair writes them anew.
-    for (blob, stripe) in std::mem::take(&mut lost) {
-        rig.append(shard, 1, blob, stripe..stripe + 1)
-            .await
-            .unwrap();
-    }
-    check(&rig, shard, &[]).await;
-    rig.reopen_without_index().await;
-    check(&rig, shard, &[]).await;
+    repair(&rig, shard, &lost).await;
+    rig.engine.scrub(shard).await.unwrap();
+    check_whole(&mut rig, shard).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn compaction_goes_past_unreadable_sectors_and_enters_what_they_held() {
+async fn compaction_enters_what_unreadable_sectors_held_and_awaits_its_repair() {
     let (mut rig, shard) = spoilt().await;
-    let lost = [(2, 2), (4, 1)];
-    for round in 0..2 {
-        rig.engine.compact(shard).await.unwrap();
+    let (lost, log) = ([(2, 2), (4, 1)], rig.engine.log_id(shard));
+    for _ in 0..2 {
+        assert_eq!(rig.engine.compact(shard).await, Err(CompactError::Corrupt));
+        assert_eq!(rig.engine.log_id(shard), log);
         check(&rig, shard, &lost).await;
+    }
+    repair(&rig, shard, &lost).await;
+    rig.engine.compact(shard).await.unwrap();
+    check_whole(&mut rig, shard).await;
+}
+
+async fn repair(rig: &Rig, shard: ShardKey, lost: &[(u128, u32)]) {
+    for &(blob, stripe) in lost {
+        let stripes = stripe..stripe + 1;
+        rig.append(shard, 1, blob, stripes).await.unwrap();
+    }
+}
+
+/// The damage is out of the log: nothing is lost or unknown, with or without the index.
+async fn check_whole(rig: &mut Rig, shard: ShardKey) {
+    for round in 0..2 {
+        check(rig, shard, &[]).await;
         let found = rig.engine.scrub(shard).await.unwrap();
         assert_eq!((found.corrupt, found.damaged), (0, 0), "{round}");
         rig.reopen_without_index().await;
-        check(&rig, shard, &lost).await;
     }
 }
 

@@ -2,8 +2,7 @@ use std::time::Duration;
 
 use enfilade_core::api::heartbeat::{DriveBeat, DriveReport};
 use enfilade_core::api::moves::{Intent, Reason, Stage};
-use enfilade_core::api::root::LedgerRow;
-use enfilade_placement::{BlobId, Chain, Epoch, IntentId, Profile, VolumeId};
+use enfilade_placement::{Chain, Epoch, IntentId, Profile, VolumeId};
 use hyper::StatusCode;
 
 use super::*;
@@ -257,35 +256,5 @@ fn a_refused_removal_advises_a_drain_only_if_there_is_none() {
             let reasons = removal_blockers(&facts, subject);
             assert!(reasons[0].contains(advice), "{reasons:?}");
         }
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_drain_is_refused_if_it_would_discard_fragments_that_cannot_be_rebuilt() {
-    let bad = |stripe| LedgerRange::stripes(BlobId::new(1), stripe..=stripe);
-    for (ranges, enclosure, is_refused) in [
-        (vec![bad(0); 3], 2, true),
-        (vec![bad(0); 3], 4, false),
-        (vec![bad(0); 2], 2, false),
-        (vec![bad(0), bad(0), bad(1)], 2, false),
-        (vec![LedgerRange::Whole; 3], 2, false),
-    ] {
-        let mut facts = facts(7, 1);
-        let volume = facts.volumes[0].id;
-        let row = |(member, what)| LedgerRow {
-            volume,
-            member,
-            what,
-        };
-        facts.ledger = (0..).zip(ranges).map(row).collect();
-        facts.ledger_volumes = facts.volumes.clone();
-        let refusal = drain(&facts, enclosure).await.refusal();
-        let names_shard = refusal.map(|reason| reason.contains("in 1 shard:"));
-        assert_eq!(
-            names_shard,
-            is_refused.then_some(true),
-            "{:?}",
-            facts.ledger
-        );
     }
 }

@@ -175,10 +175,17 @@ async fn what_lost_members_can_know_comes_back_and_what_nobody_can_stays_entered
             assert_eq!(back.as_ref(), Ok(&members[usize::from(member)][0]));
         }
     }
-    let put_off = &ward.stations[&3].node.host().metrics().repair.put_off;
-    let before = put_off.get();
-    until("it is tried again", || async { put_off.get() > before }).await;
-    assert_eq!(ward.ledger().await, whole, "never a green lie");
+    // A member may be vouched for by another, before it has looked for the lost blobs itself.
+    let lost = [101, 103].map(|id| LedgerRange::stripes(BlobId::new(id), 0..=0));
+    let listed = until("no shard is listed as a whole", || async {
+        let rows = ward.ledger().await;
+        let is_exact = rows.iter().all(|row| row.what != LedgerRange::Whole);
+        if is_exact { Ok(rows) } else { Err(rows) }
+    })
+    .await;
+    assert!(listed.iter().all(|row| lost.contains(&row.what)));
+    let is_listed = |range: &LedgerRange| listed.iter().any(|row| row.what == *range);
+    assert!(lost.iter().all(is_listed), "never a green lie");
     ward.stop().await;
 }
 

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use enfilade_core::api::record::{Blob, Place};
-use enfilade_placement::{BlobId, DriveId, DriveState, EnclosureState, Profile, Volume};
+use enfilade_placement::{BlobId, Profile, Volume};
 
 use crate::agent::Context;
 use crate::agent::repair::RepairError;
@@ -12,7 +12,7 @@ use crate::api::Cause;
 use crate::api::read::{Completeness, InventoryBlob};
 use crate::api::shape::Shape;
 use crate::engine::{Engine, ShardKey};
-use crate::rebuild::{PeerInventory, Sources, know_all};
+use crate::rebuild::{PeerInventory, Sources, given_up, know_all};
 
 /// Blobs per page, and pages per shard in one round.
 const BLOBS: u32 = 256;
@@ -162,23 +162,8 @@ impl<'a> PeerComparison<'a> {
             || is_all_that_is_left(profile, heard, &self.given_up())
     }
 
-    /// Other members that are not waited for: vacant, out, replaced, or being rebuilt.
     fn given_up(&self) -> BTreeSet<usize> {
-        let view = self.context.view();
-        let gone = |member: u8, id: DriveId| {
-            let (drive, enclosure) = (
-                view.topology.drives.get(&id),
-                view.topology.enclosure_of(id),
-            );
-            let rebuilt = view.moves.intent(self.volume.id, member).is_some();
-            enclosure.is_some_and(|one| one.state == EnclosureState::Out)
-                || drive.is_some_and(|drive| drive.state == DriveState::Replaced)
-                || (rebuilt && drive.is_some_and(|drive| !drive.state.is_served()))
-        };
-        let members = (0..=u8::MAX).zip(&self.volume.members);
-        let others = members.filter(|(member, _)| *member != self.key.member);
-        let gone = others.filter(|(member, drive)| drive.is_none_or(|id| gone(*member, id)));
-        gone.map(|(member, _)| usize::from(member)).collect()
+        given_up(&self.context.view(), self.volume, self.key.member)
     }
 
     /// Checks whether the shard is missing part of a blob that other members hold.
@@ -246,8 +231,7 @@ fn is_all_that_is_left(
 ) -> bool {
     let responded = heard.at_least(Completeness::Part);
     let damaged = &responded - &heard.at_least(Completeness::InDoubt);
-    (&damaged | given_up).len() <= profile.m()
-        && (&responded | given_up).len() + 1 == profile.width()
+    (&damaged | given_up).len() <= profile.m() && heard.has_all_but(profile, given_up)
 }
 
 /// Whether one of the non-adjacent runs in `held` contains the given run.
