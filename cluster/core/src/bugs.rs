@@ -33,6 +33,8 @@ pub enum Bug {
     OlderReplicaWins,
     /// Moves and compaction discard the fragments that do not read correctly at that moment.
     DiscardedSources,
+    /// A drive that has gone back in time is not compared with the other members.
+    UnnoticedRollback,
 }
 
 #[cfg(any(test, feature = "test-util"))]

@@ -6,6 +6,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use enfilade_core::api::heartbeat::ScrubSummary;
+use enfilade_core::bugs::Bug;
 
 use super::Context;
 use crate::engine::{CompactError, Engine, ShardKey, ShardStats, Throttle};
@@ -132,7 +133,7 @@ pub(super) async fn scrub(context: Arc<Context>, engine: Weak<Engine>) {
             let Some(engine) = engine.upgrade().filter(|e| e.failure().is_none()) else {
                 return;
             };
-            let work = scrub_due(&engine, &settings);
+            let work = scrub_due(&context, &engine, &settings);
             context
                 .unless_stopped(async {
                     context.while_served(&engine, work).await;
@@ -182,8 +183,8 @@ pub(super) async fn watch_scrub(context: Arc<Context>) {
     }
 }
 
-/// Scrubs the shards that are due, one at a time.
-async fn scrub_due(engine: &Arc<Engine>, settings: &Settings) {
+/// Scrubs the shards that are due, one at a time, and has each compared with the other members.
+async fn scrub_due(context: &Context, engine: &Arc<Engine>, settings: &Settings) {
     loop {
         let Ok(state) = engine.blocking(Engine::scrub_state).await else {
             return;
@@ -202,7 +203,12 @@ async fn scrub_due(engine: &Arc<Engine>, settings: &Settings) {
             gives_way: true,
         };
         match engine.scrub_at(key, &throttle).await {
-            Ok(found) => tracing::debug!(%drive, ?key, ?found, "scrubbed a shard"),
+            Ok(found) => {
+                tracing::debug!(%drive, ?key, ?found, "scrubbed a shard");
+                if !Bug::UnnoticedRollback.is_on() {
+                    context.uncompared.add(engine.id(), [key]);
+                }
+            }
             Err(error) => {
                 // An error is not corruption: retry later. A failing drive is handled as a whole.
                 tracing::warn!(%drive, ?key, %error, "failed to scrub shard; retrying");

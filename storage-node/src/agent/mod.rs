@@ -148,6 +148,7 @@ struct Context {
     ledger: verify::faults::LedgerNotes,
     claims: moves::Claims,
     census: repair::census::Census,
+    uncompared: verify::behind::Uncompared,
     /// Limits the number of drives that compact at once.
     compactions: Semaphore,
     conditions: Mutex<BTreeMap<DriveId, Condition>>,
@@ -200,6 +201,7 @@ impl Agent {
             ledger: verify::faults::LedgerNotes::default(),
             claims: moves::Claims::default(),
             census: repair::census::Census::default(),
+            uncompared: verify::behind::Uncompared::default(),
             compactions: Semaphore::new(compact_drives),
             conditions: Mutex::default(),
             places: Mutex::default(),

@@ -104,6 +104,7 @@ pub(super) fn start(
     workers.spawn("checkpoint", drives::checkpoint);
     workers.spawn("sample", verify::sample::sample);
     workers.spawn("missing_logs", verify::missing_logs::look);
+    workers.spawn("outdated_logs", verify::behind::compare);
     workers.spawn("scrub_progress", maintenance::watch_scrub);
     workers.spawn("recovery_report", recovery::tell);
     workers

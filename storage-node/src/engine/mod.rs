@@ -14,6 +14,7 @@ pub(crate) mod index;
 mod listing;
 mod log;
 pub(crate) mod metrics;
+mod notes;
 mod open;
 mod operations;
 mod read;

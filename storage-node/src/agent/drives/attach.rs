@@ -11,6 +11,7 @@ use tokio::sync::watch;
 
 use super::DriveWorker;
 use crate::agent::Context;
+use crate::agent::verify::behind;
 use crate::agent::verify::missing_logs::without_log;
 use crate::drive::Drive;
 use crate::drive::file::OpenError;
@@ -117,6 +118,7 @@ pub(crate) async fn attach(
     let attached = async {
         let generation = count(context, worker, &drive, superblock, &engine).await?;
         suspect(&mut views, &engine, generation).await?;
+        behind::note(context, &engine).await?;
         Ok(generation)
     };
     let generation = match attached.await {

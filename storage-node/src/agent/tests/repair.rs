@@ -1,6 +1,7 @@
 //! Repair by the agents of a small cluster.
 
 mod absent;
+mod behind;
 mod restored;
 mod returned;
 mod salvage;

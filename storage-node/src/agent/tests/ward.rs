@@ -349,7 +349,11 @@ impl Ward {
             .await
     }
 
-    async fn restart_after<T>(&mut self, member: u8, change: impl FnOnce(&MemoryDrive) -> T) -> T {
+    pub(super) async fn restart_after<T>(
+        &mut self,
+        member: u8,
+        change: impl FnOnce(&MemoryDrive) -> T,
+    ) -> T {
         let number = u32::from(member) + 1;
         let station = self.stations.remove(&number).unwrap();
         station.agent.shutdown().await;

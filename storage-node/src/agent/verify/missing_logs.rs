@@ -216,11 +216,11 @@ async fn judge(
                     .await
             }
             // A shard that arrives by a move is verified before it becomes a member.
-            false => Verdict::Fine,
+            false => Verdict::Fine(before),
         };
         match verdict {
             Verdict::Lost => enter(engine, MissingLog::unknown(key), volume.epoch).await,
-            Verdict::Fine => {
+            Verdict::Fine(_) => {
                 if let Err(error) = engine.trust(key).await {
                     let drive = engine.id();
                     tracing::debug!(%drive, ?key, %error, "failed to mark log as complete");

@@ -1,4 +1,4 @@
-//! Compares a shard whose log may be lost with the other members of its volume.
+//! Compares a shard whose log may be lost or outdated with the other members of its volume.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -22,7 +22,7 @@ pub(in crate::agent) const OPEN_MAX: usize = 1000;
 
 /// The progress of the scan over a volume's blobs.
 #[derive(Clone, Default)]
-pub(super) struct ScanProgress {
+pub(in crate::agent) struct ScanProgress {
     /// The last blob scanned.
     after: Option<BlobId>,
     /// Whether the scan is complete.
@@ -34,12 +34,24 @@ pub(super) struct ScanProgress {
     overflowed: bool,
     /// Whether at least one full scan has finished.
     narrowed: bool,
+    /// Whether a member that is not given up failed to respond.
+    partial: bool,
 }
 
 impl ScanProgress {
     /// Whether a full scan found no referenced fragment missing.
     pub(super) const fn is_narrowed(&self) -> bool {
         self.narrowed
+    }
+
+    /// Whether the scan has advanced since `before`.
+    pub(in crate::agent) fn is_beyond(&self, before: &Self) -> bool {
+        self.after > before.after
+    }
+
+    /// Whether a member that is not given up failed to respond.
+    pub(in crate::agent) const fn was_partial(&self) -> bool {
+        self.partial
     }
 
     /// Tracks a blob that is not referenced yet.
@@ -61,24 +73,25 @@ impl ScanProgress {
 }
 
 /// The result of comparing a shard.
-pub(super) enum Verdict {
+pub(in crate::agent) enum Verdict {
     /// The shard is missing data.
     Lost,
-    /// The shard is complete.
-    Fine,
+    /// The shard is complete, as far as this scan could tell.
+    Fine(ScanProgress),
     /// Undecided; resume from this progress.
     Open(ScanProgress),
 }
 
-/// The result of comparing one blob.
+/// A blob of which the shard lacks stripes that other members hold.
 enum Finding {
+    /// Its record places them in this shard.
     Lost,
-    Fine,
+    /// It may yet be committed.
     Open,
 }
 
 /// The comparison of one shard with the other members.
-pub(super) struct PeerComparison<'a> {
+pub(in crate::agent) struct PeerComparison<'a> {
     context: &'a Context,
     engine: &'a Arc<Engine>,
     key: ShardKey,
@@ -87,7 +100,7 @@ pub(super) struct PeerComparison<'a> {
 }
 
 impl<'a> PeerComparison<'a> {
-    pub(super) fn new(
+    pub(in crate::agent) fn new(
         context: &'a Context,
         engine: &'a Arc<Engine>,
         key: ShardKey,
@@ -104,10 +117,10 @@ impl<'a> PeerComparison<'a> {
     }
 
     /// Resumes the search for a blob with fragments missing from the shard.
-    pub(super) async fn hear(&self, mut asked: ScanProgress) -> Verdict {
+    pub(in crate::agent) async fn hear(&self, mut asked: ScanProgress) -> Verdict {
         match self.look(&mut asked).await {
             Ok(true) => Verdict::Lost,
-            Ok(false) if asked.all && asked.open.is_empty() => Verdict::Fine,
+            Ok(false) if asked.all && asked.open.is_empty() => Verdict::Fine(asked),
             Ok(false) => Verdict::Open(asked),
             Err(error) => {
                 tracing::info!(key = ?self.key, %error, "failed to check shard for a lost log");
@@ -123,12 +136,12 @@ impl<'a> PeerComparison<'a> {
             let heard = self.sources.hear(after, 1).await;
             let enough = self.is_enough(&heard);
             let held = heard.blobs.into_iter().filter(|held| held.blob == blob);
-            match self.weigh(blob, held.collect()).await? {
-                Finding::Lost => return Ok(true),
-                Finding::Fine if enough => {
+            match self.weigh(held).await?.remove(&blob) {
+                Some(Finding::Lost) => return Ok(true),
+                None if enough => {
                     asked.open.remove(&blob);
                 }
-                Finding::Fine | Finding::Open => {}
+                None | Some(Finding::Open) => {}
             }
         }
         for _ in 0..BLOB_PAGES {
@@ -137,20 +150,17 @@ impl<'a> PeerComparison<'a> {
             }
             let heard = self.sources.hear(asked.after, BLOBS).await;
             let (enough, end) = (self.is_enough(&heard), heard.end);
-            let mut blobs: BTreeMap<BlobId, Vec<InventoryBlob>> = BTreeMap::new();
-            for held in heard.blobs {
-                blobs.entry(held.blob).or_default().push(held);
-            }
-            for (blob, held) in blobs {
-                match self.weigh(blob, held).await? {
+            let has_all = heard.has_all_but(self.volume.profile, &self.given_up());
+            for (blob, finding) in self.weigh(heard.blobs.into_iter()).await? {
+                match finding {
                     Finding::Lost => return Ok(true),
-                    Finding::Fine => {}
                     Finding::Open => asked.keep_open(blob),
                 }
             }
             if !enough {
                 break;
             }
+            asked.partial |= !has_all;
             asked.advance(end);
         }
         Ok(false)
@@ -166,28 +176,44 @@ impl<'a> PeerComparison<'a> {
         given_up(&self.context.view(), self.volume, self.key.member)
     }
 
-    /// Checks whether the shard is missing part of a blob that other members hold.
-    async fn weigh(&self, id: BlobId, held: Vec<InventoryBlob>) -> Result<Finding, RepairError> {
-        let here = self.engine.stripes(self.key, id).await?;
-        let mut runs = held.iter().flat_map(|held| &held.stripes);
-        if runs.all(|run| covers(&here, *run)) {
-            return Ok(Finding::Fine);
+    /// Finds the blobs, among those that other members hold, of which the shard is missing a part.
+    async fn weigh(
+        &self,
+        held: impl Iterator<Item = InventoryBlob>,
+    ) -> Result<BTreeMap<BlobId, Finding>, RepairError> {
+        let mut blobs: BTreeMap<BlobId, Vec<InventoryBlob>> = BTreeMap::new();
+        for held in held {
+            blobs.entry(held.blob).or_default().push(held);
         }
-        let committed = held.iter().any(|held| held.committed);
-        let Some(owner) = held.into_iter().find_map(|held| held.owner) else {
-            return Ok(Finding::Fine);
-        };
-        match self.context.metadata.blob(&owner.at, id).await? {
-            Some(blob) if self.lacks(&blob).await? => {
-                // Look it up again: the blob may have died and been deleted here first.
-                let still = self.context.metadata.blob(&owner.at, id).await?;
-                Ok(still.map_or(Finding::Fine, |_| Finding::Lost))
+        // Most small blobs are among these, so their records are read together.
+        let mut unmatched = Vec::new();
+        for (id, held) in &blobs {
+            let here = self.engine.stripes(self.key, *id).await?;
+            let mut runs = held.iter().flat_map(|held| &held.stripes);
+            if !runs.all(|run| covers(&here, *run)) {
+                let owner = held.iter().find_map(|held| held.owner.as_ref());
+                unmatched.extend(owner.map(|owner| (owner.at.clone(), *id)));
             }
-            Some(_) => Ok(Finding::Fine),
-            // The blob is dead.
-            None if committed => Ok(Finding::Fine),
-            None => Ok(Finding::Open),
         }
+        let metadata = &self.context.metadata;
+        let records = metadata.references(&unmatched).await?;
+        let mut findings = BTreeMap::new();
+        for ((at, id), record) in unmatched.into_iter().zip(records) {
+            match record {
+                // Look it up again: the blob may have died and been deleted here first.
+                Some(blob) if self.lacks(&blob).await? => {
+                    if metadata.blob(&at, id).await?.is_some() {
+                        findings.insert(id, Finding::Lost);
+                        break;
+                    }
+                }
+                Some(_) => {}
+                // The blob is dead.
+                None if blobs[&id].iter().any(|held| held.committed) => {}
+                None => _ = findings.insert(id, Finding::Open),
+            }
+        }
+        Ok(findings)
     }
 
     /// Whether the shard is missing fragments within the extents of a committed blob.
