@@ -17,14 +17,14 @@ use enfilade_host::limits::Limits;
 use enfilade_placement::{Enclosure, EnclosureState};
 use futures::StreamExt as _;
 
-use self::judge::{ClockOffset, Observation};
+use self::judge::{ClockOffset, Findings, Observation};
 use crate::api::identity::review;
 use crate::api::routes::Admin;
 use crate::client::AdminClient;
 use crate::hardware::Inventory;
 use crate::health::Sources;
 use crate::local;
-use crate::model::doctor::{Diagnosis, Examination};
+use crate::model::doctor::{Diagnosis, Examination, Finding, Severity};
 use crate::model::{Drive, LocalQuery, LocalReport, Status};
 use crate::status::gather::Volumes;
 use crate::status::{self, Facts, ports};
@@ -71,7 +71,26 @@ impl Admin {
         diagnosis
             .findings
             .extend(policies.await.unwrap_or_default());
+        diagnosis.findings.extend(self.key_findings());
+        diagnosis.findings.sort_by_key(|finding| finding.severity);
         diagnosis
+    }
+
+    fn key_findings(&self) -> Vec<Finding> {
+        let mut findings = Findings::default();
+        for risk in self
+            .custodian
+            .get()
+            .into_iter()
+            .flat_map(|keys| keys.risks())
+        {
+            let severity = match risk.is_lost {
+                true => Severity::Failure,
+                false => Severity::Warning,
+            };
+            findings.add((severity, "keys"), "the cluster", risk.problem, risk.advice);
+        }
+        findings.finish()
     }
 
     /// The drives and the status. Without a quorum, only the last known states of the drives.

@@ -110,8 +110,7 @@ impl Admin {
         }
         let overdue = backups.iter().flat_map(backups::Summary::warnings);
         status.warnings.extend(overdue.chain(outdated));
-        let keyring = self.custodian.get().map(|keys| keys.warnings());
-        status.warnings.extend(keyring.unwrap_or_default());
+        self.report_keys(&mut status);
         if let Ok(documents) = self.documents() {
             // Without the metadata service, the last known documents apply.
             if let Ok(facts) = &facts {
@@ -137,6 +136,21 @@ impl Admin {
             self.monitor.set_status(Some(status.clone()));
         }
         status
+    }
+
+    fn report_keys(&self, status: &mut model::Status) {
+        let Some(keys) = self.custodian.get() else {
+            return;
+        };
+        status.warnings.extend(keys.warnings());
+        for risk in keys.risks() {
+            let text = format!("{}: {}", risk.problem, risk.advice);
+            match risk.is_lost {
+                true => status.reasons.push(text),
+                false => status.warnings.push(text),
+            }
+            status.healthy &= !risk.is_lost;
+        }
     }
 
     async fn unreadable_objects(&self, facts: &Facts) -> Option<String> {

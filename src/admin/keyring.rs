@@ -6,6 +6,7 @@
 pub mod file;
 mod manifest;
 mod metrics;
+mod notes;
 mod operations;
 #[cfg(test)]
 mod tests;
@@ -32,7 +33,7 @@ use self::metrics::Metrics;
 pub(crate) use self::operations::KeyringError;
 use crate::api::routes::Admin;
 use crate::client::AdminClient;
-use crate::model::keyring::KeyringStatus;
+use crate::model::keyring::{KeyStatus, KeyringStatus};
 
 /// The time limit of an exchange with another process.
 const PEER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -74,6 +75,41 @@ pub struct Custodian {
     status: Mutex<KeyringStatus>,
     /// Why a local file cannot be used.
     file_errors: Mutex<Vec<String>>,
+}
+
+/// A master key that data depends on, and that the cluster has lost or may lose.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Risk {
+    pub(crate) is_lost: bool,
+    pub(crate) problem: String,
+    pub(crate) advice: String,
+}
+
+impl Risk {
+    fn of(key: &KeyStatus) -> Option<Self> {
+        let id = key.id;
+        let is_lost = key.is_missing();
+        let (problem, advice) = match is_lost {
+            _ if key.state == "pending" || key.abandoned => return None,
+            true => (
+                format!("master key {id} is lost, so what it encrypts cannot be read"),
+                format!(
+                    "start an enclosure that holds it, or run `enfilade keyring import FILE`; \
+                     without any copy, run `enfilade keyring abandon {id}`"
+                ),
+            ),
+            false if key.exported => return None,
+            false => (
+                format!("master key {id} has no backup, and what it encrypts is lost with it"),
+                "run `enfilade keyring export FILE`, and keep the file off the cluster".to_owned(),
+            ),
+        };
+        Some(Self {
+            is_lost,
+            problem,
+            advice,
+        })
+    }
 }
 
 /// The keys that each local enclosure has synced.
@@ -142,6 +178,16 @@ impl Custodian {
     /// The conditions that need attention, as of the worker's last step.
     pub fn warnings(&self) -> Vec<String> {
         self.status.lock().warnings.clone()
+    }
+
+    /// The keys that are lost or have no backup, as of the worker's last step.
+    pub(crate) fn risks(&self) -> Vec<Risk> {
+        self.status
+            .lock()
+            .keys
+            .iter()
+            .filter_map(Risk::of)
+            .collect()
     }
 
     fn held(&self) -> Keys {

@@ -5,7 +5,8 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, Result, ensure};
 use clap::{Args, Subcommand};
 use enfilade_admin::keyring::file::KeyFile;
-use enfilade_admin::model::keyring::{KeyringStatus, KmsKey};
+use enfilade_admin::model::keyring::{ExportRequest, KeyList, KeyringStatus, KmsKey};
+use enfilade_crypto::KeyId;
 use enfilade_host::files::{self, Secrecy};
 use enfilade_host::settings::tls::is_exposed;
 
@@ -28,6 +29,15 @@ pub enum KeyringCommand {
         /// Accepts the keys of another cluster, to read objects that are recovered from its tier.
         #[arg(long)]
         other_cluster: bool,
+    },
+    /// Gives up a lost master key, so that it no longer makes the cluster unhealthy.
+    ///
+    /// It deletes nothing, and an import still brings the key back.
+    Abandon {
+        /// The key's id, from `keyring status`.
+        key: KeyId,
+        #[command(flatten)]
+        admin: AdminArgs,
     },
 }
 
@@ -80,6 +90,11 @@ pub(crate) async fn run(command: &KeyringCommand) -> Result<()> {
             let status: KeyringStatus = client(admin)?.post(route, &keys).await?;
             print(admin, &status, || format_status(&status))
         }
+        KeyringCommand::Abandon { key, admin } => {
+            let request = KeyList { keys: vec![*key] };
+            let status: KeyringStatus = client(admin)?.post("keyring/abandon", &request).await?;
+            print(admin, &status, || format_status(&status))
+        }
     }
 }
 
@@ -101,11 +116,11 @@ pub(crate) async fn run_kms(command: &KmsCommand) -> Result<()> {
 
 async fn export(path: &Path, args: &AdminArgs) -> Result<()> {
     refuse_plaintext(args)?;
-    let keys = KeyFile::parse(
-        &client(args)?
-            .post_bytes("keyring/export", Vec::new())
-            .await?,
-    )?;
+    let client = client(args)?;
+    let request = serde_json::to_vec(&ExportRequest {
+        confirm_later: true,
+    })?;
+    let keys = KeyFile::parse(&client.post_bytes("keyring/export", request).await?)?;
     let ids = keys.ids();
     // An earlier export may be the last copy of a key.
     let is_subset = |old: KeyFile| old.ids().iter().all(|id| ids.contains(id));
@@ -123,6 +138,11 @@ async fn export(path: &Path, args: &AdminArgs) -> Result<()> {
         path.display()
     );
     files::replace(path, keys.text()?.as_bytes(), Secrecy::Secret)?;
+    let written = KeyList { keys: ids.clone() };
+    let noted: Result<KeyringStatus> = client.post("keyring/exported", &written).await;
+    if let Err(error) = noted {
+        eprintln!("warning: the file is written, but the cluster has not recorded that: {error:#}");
+    }
     let summary = serde_json::json!({ "file": path.to_string_lossy(), "keys": ids });
     print(args, &summary, || {
         let (count, path) = (ids.len(), path.display());
@@ -146,16 +166,19 @@ fn refuse_plaintext(args: &AdminArgs) -> Result<()> {
 }
 
 fn format_status(status: &KeyringStatus) -> String {
-    let mut text = format!("{:<32}  GENERATION  STATE    HOLDERS\n", "KEY");
+    let mut text = format!("{:<32}  GENERATION  STATE    EXPORTED  HOLDERS\n", "KEY");
     for key in &status.keys {
         let holders: Vec<_> = key.holders.iter().map(u32::to_string).collect();
-        let holders = if holders.is_empty() {
+        let exported = if key.exported { "yes" } else { "no" };
+        let holders = if key.abandoned {
+            "none (abandoned)".to_owned()
+        } else if holders.is_empty() {
             "none".to_owned()
         } else {
             holders.join(",")
         };
         text += &format!(
-            "{}  {:<10}  {:<7}  {holders}\n",
+            "{}  {:<10}  {:<7}  {exported:<8}  {holders}\n",
             key.id, key.generation, key.state
         );
     }

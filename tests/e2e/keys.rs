@@ -239,6 +239,7 @@ async fn no_secret_is_stored_in_plaintext_and_a_key_backup_recovers_a_lost_keyri
             .to_string()
             .contains("enfilade keyring import")
     );
+    assert_eq!(cluster.status().await["healthy"], false);
     let root = cluster.client();
     let read = root.get_object().bucket(BUCKET).key("1/1000").send().await;
     assert_eq!(refused(read), answer(503, "ServiceUnavailable"));

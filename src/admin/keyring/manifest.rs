@@ -10,6 +10,7 @@ use enfilade_placement::{Enclosure, EnclosureId, EnclosureState, Profile};
 use serde::{Deserialize, Serialize};
 
 use super::file::Keys;
+use super::notes::Notes;
 use crate::model::keyring::{KeyStatus, KeyringStatus};
 
 /// Every enclosure stores every key, but only this many are recorded, or twice the required number
@@ -155,7 +156,7 @@ impl Manifest {
     }
 
     /// Describes the keyring as a process sees it that holds `held`.
-    pub(super) fn status(&self, view: &RootView, held: &Keys) -> KeyringStatus {
+    pub(super) fn status(&self, view: &RootView, held: &Keys, notes: &Notes) -> KeyringStatus {
         let pending = self.pending().map(|entry| entry.id);
         let describe = |entry: &Entry| KeyStatus {
             id: entry.id,
@@ -173,6 +174,8 @@ impl Manifest {
                 .map(EnclosureId::get)
                 .collect(),
             held_here: held.contains_key(&entry.id),
+            exported: notes.exported.contains(&entry.id),
+            abandoned: notes.abandoned.contains(&entry.id) && !held.contains_key(&entry.id),
         };
         let required = required_holders(view);
         let keys: Vec<_> = self.keys.iter().map(describe).collect();
@@ -182,6 +185,7 @@ impl Manifest {
             rotating: self.active.is_some() && (pending.is_some() || self.wants_key()),
             warnings: keys
                 .iter()
+                .filter(|key| !key.abandoned)
                 .filter_map(|key| warning(key, required))
                 .collect(),
             keys,
@@ -196,7 +200,7 @@ fn warning(key: &KeyStatus, required: usize) -> Option<String> {
             "master key {id} is not in use yet: {holders} of the required {required} enclosures \
              hold it; start the enclosures that are down"
         ))
-    } else if holders == 0 && !key.held_here {
+    } else if key.is_missing() {
         Some(format!(
             "master key {id} is missing, so the objects and access keys that it encrypts cannot \
              be used; start an enclosure that holds it, or run `enfilade keyring import`"

@@ -29,7 +29,7 @@ impl Metrics {
     }
 
     pub(super) fn set(&self, status: &KeyringStatus) {
-        let keys = || status.keys.iter();
+        let keys = || status.keys.iter().filter(|key| !key.abandoned);
         self.missing
             .set(keys().map(|key| i64::from(!key.held_here)).sum());
         let scarce = keys().map(|key| i64::from(key.holders.len() < status.required_holders));

@@ -6,13 +6,15 @@ use anyhow::anyhow;
 use enfilade_core::api::document::{DocumentEdit, DocumentKey};
 use enfilade_core::api::error::MetadataError;
 use enfilade_core::api::level::Level;
-use enfilade_core::api::root::RootView;
+use enfilade_core::api::root::{RootRefusal, RootView};
+use enfilade_crypto::KeyId;
 use enfilade_gateway::kms;
 
 use super::Custodian;
 use super::file::{KeyFile, Keys};
 use super::manifest::Manifest;
-use crate::model::keyring::KeyringStatus;
+use super::notes::Notes;
+use crate::model::keyring::{KeyStatus, KeyringStatus};
 
 /// The maximum number of master keys. It keeps the keyring within one admin request.
 const MAX_KEYS: usize = 256;
@@ -81,7 +83,11 @@ impl Custodian {
                 anyhow!("cannot export the keyring: it has no key yet; retry shortly").into(),
             );
         }
-        if let Some(key) = status.keys.iter().find(|key| !key.held_here) {
+        if let Some(key) = status
+            .keys
+            .iter()
+            .find(|key| !key.held_here && !key.abandoned)
+        {
             return Err(KeyringError::Conflict(format!(
                 "cannot export the keyring: this process does not hold key {}; see `enfilade \
                  keyring status`, or copy keyring.json from an enclosure's state folder",
@@ -89,6 +95,46 @@ impl Custodian {
             )));
         }
         Ok(KeyFile::new(self.cluster, &self.held()))
+    }
+
+    /// Records that keys have a copy outside the cluster.
+    pub(crate) async fn note_exported(&self, keys: &[KeyId]) -> Result<KeyringStatus> {
+        let known = self.status().await?.keys;
+        for id in keys {
+            find(&known, *id, "record the export of")?;
+        }
+        self.edit_notes(|notes| notes.exported.extend(keys)).await
+    }
+
+    /// Stops reporting lost keys as a fault. An import still brings them back.
+    pub(crate) async fn abandon_keys(&self, keys: &[KeyId]) -> Result<KeyringStatus> {
+        let status = self.status().await?;
+        for id in keys {
+            let cause = match find(&status.keys, *id, "abandon")?.is_missing() {
+                false => "it is not lost",
+                true if status.active == Some(*id) => {
+                    "new data still needs it; run `enfilade keyring rotate` first"
+                }
+                true => continue,
+            };
+            let message = format!("cannot abandon master key {id}: {cause}");
+            return Err(KeyringError::Conflict(message));
+        }
+        self.edit_notes(|notes| notes.abandoned.extend(keys)).await
+    }
+
+    async fn edit_notes(&self, change: impl Fn(&mut Notes)) -> Result<KeyringStatus> {
+        loop {
+            let (mut notes, revision) = Notes::read(&*self.documents.refresh().await?)?;
+            change(&mut notes);
+            let body = serde_json::to_vec(&notes).map_err(anyhow::Error::from)?;
+            let edit = DocumentEdit::put(Notes::key(), body).expecting(revision);
+            match self.documents.edit(&self.env, vec![edit], None).await? {
+                Ok(_) => return self.status().await,
+                Err(RootRefusal::StaleDocument) => {}
+                Err(refusal) => return Err(KeyringError::Conflict(refusal.to_string())),
+            }
+        }
     }
 
     /// Adds the keys of a backup to every enclosure. It removes none.
@@ -125,6 +171,11 @@ impl Custodian {
                 keys.contains_key(&key.id) && key.holders.len() >= status.required_holders
             });
             stored.count() == keys.len()
+        })
+        .await?;
+        self.edit_notes(|notes| {
+            notes.exported.extend(keys.keys());
+            notes.abandoned.retain(|id| !keys.contains_key(id));
         })
         .await
     }
@@ -210,6 +261,15 @@ impl Custodian {
             self.env.clock.sleep(Duration::from_millis(50)).await;
         }
     }
+}
+
+fn find<'a>(keys: &'a [KeyStatus], id: KeyId, verb: &str) -> Result<&'a KeyStatus> {
+    keys.iter().find(|key| key.id == id).ok_or_else(|| {
+        KeyringError::Invalid(anyhow!(
+            "cannot {verb} master key {id}: the cluster has no such key; see `enfilade keyring \
+             status`"
+        ))
+    })
 }
 
 fn check_count(keys: usize) -> Result<()> {

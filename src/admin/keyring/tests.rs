@@ -252,6 +252,62 @@ async fn a_lost_keyring_is_reported_and_never_regenerated() {
     assert!((1..=ENCLOSURES).all(|id| site.opens(id, &sealed)));
 }
 
+impl Site {
+    /// For each key at risk, whether it is lost, as every enclosure sees it.
+    async fn risks(&self) -> Vec<bool> {
+        self.run().await;
+        let risks = self.process(1).risks();
+        for id in 2..=ENCLOSURES {
+            assert_eq!(self.process(id).risks(), risks);
+        }
+        risks.iter().map(|risk| risk.is_lost).collect()
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_key_is_a_risk_until_its_export_is_recorded() {
+    let site = Site::with_active_key().await;
+    let first = site.process(1).export().await.unwrap().ids();
+    assert_eq!(site.risks().await, [false], "no file is written yet");
+    site.rotate(2).await;
+    assert_eq!(site.risks().await, [false, false]);
+    site.process(3).note_exported(&first).await.unwrap();
+    assert_eq!(site.risks().await, [false]);
+    let unknown = [enfilade_crypto::DataKey::generate().id()];
+    assert!(site.process(3).note_exported(&unknown).await.is_err());
+    let both = site.process(1).export().await.unwrap().ids();
+    site.process(1).note_exported(&both).await.unwrap();
+    assert!(site.risks().await.is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lost_key_is_a_fault_until_it_is_abandoned_or_imported() {
+    let site = Site::with_active_key().await;
+    let backup = site.process(1).export().await.unwrap();
+    let refusal = async || {
+        let abandoned = site.process(1).abandon_keys(&backup.ids()).await;
+        abandoned.unwrap_err().to_string()
+    };
+    assert!(refusal().await.contains("not lost"));
+    site.destroy(1..=ENCLOSURES);
+    site.start(1..=ENCLOSURES).await;
+    assert_eq!(site.risks().await, [true]);
+    assert!(refusal().await.contains("rotate"));
+    site.rotate(1).await;
+    assert_eq!(site.risks().await, [true, false]);
+    site.process(1).abandon_keys(&backup.ids()).await.unwrap();
+    assert_eq!(site.risks().await, [false]);
+    assert_eq!(site.process(1).export().await.unwrap().ids().len(), 1);
+
+    let processes = Vec::from_iter((1..=ENCLOSURES).map(|id| site.process(id)));
+    let workers = Vec::from_iter(processes.iter().map(Custodian::start));
+    let text = backup.text().unwrap();
+    let status = site.process(1).import(text.as_bytes()).await.unwrap();
+    drop(workers);
+    assert!(status.keys[0].exported && !status.keys[0].abandoned);
+    assert_eq!(site.risks().await, [false]);
+}
+
 #[tokio::test(start_paused = true)]
 async fn metadata_older_than_the_keyring_adopts_the_stored_keys() {
     let mut site = Site::with_active_key().await;

@@ -23,6 +23,7 @@ use tokio_util::sync::CancellationToken;
 use super::Custodian;
 use super::file::{KeyFile, Keys, MasterKey};
 use super::manifest::{Entry, Manifest, cluster_size, guaranteed_holders, required_holders};
+use super::notes::Notes;
 use crate::model::keyring::KeyringStatus;
 
 /// The pause between steps while nothing is left to do.
@@ -197,7 +198,9 @@ impl Custodian {
 
     /// Updates the metrics and the warnings of `enfilade status`.
     pub(super) fn report(&self, view: &RootView, manifest: &Manifest) -> KeyringStatus {
-        let mut status = manifest.status(view, &self.held());
+        // Notes that cannot be decoded prove no export.
+        let (notes, _) = Notes::read(&self.documents.current()).unwrap_or_default();
+        let mut status = manifest.status(view, &self.held(), &notes);
         status
             .warnings
             .extend(self.file_errors.lock().iter().cloned());

@@ -16,7 +16,7 @@ use crate::api::table::Access::{Read, Write};
 use crate::api::table::{Route, get, internal, post};
 use crate::keyring::file::KeyFile;
 use crate::keyring::{Custodian, KeyringError};
-use crate::model::keyring::{KeyringStatus, KmsKey};
+use crate::model::keyring::{ExportRequest, KeyList, KeyringStatus, KmsKey};
 use crate::server::{Client, FromPeer};
 
 pub(in crate::api) fn routes() -> Vec<Route> {
@@ -27,6 +27,11 @@ pub(in crate::api) fn routes() -> Vec<Route> {
         post("/keyring/export", Write, export)
             .about("Returns the master keys with their secrets (`keyring export`).")
             .fails(400, "The connection is neither TLS nor loopback."),
+        post("/keyring/exported", Write, exported)
+            .about("Records that master keys are stored outside the cluster (`keyring export`)."),
+        post("/keyring/abandon", Write, abandon)
+            .about("Gives up lost master keys (`keyring abandon`).")
+            .fails(409, "A key is not lost, or is still the active one."),
         post("/keyring/import", Write, import)
             .about("Adds exported master keys (`keyring import`).")
             .takes::<KeyFile>(),
@@ -62,7 +67,11 @@ async fn rotate(Keys(keys): Keys) -> Reply<KeyringStatus> {
     Ok(Json(keys.rotate().await?))
 }
 
-async fn export(client: Option<Extension<Client>>, Keys(keys): Keys) -> Reply<KeyFile> {
+async fn export(
+    client: Option<Extension<Client>>,
+    Keys(keys): Keys,
+    Json(request): Json<ExportRequest>,
+) -> Reply<KeyFile> {
     let is_local = |client: &Client| {
         client
             .peer
@@ -75,7 +84,21 @@ async fn export(client: Option<Extension<Client>>, Keys(keys): Keys) -> Reply<Ke
     }
     let file = keys.export().await?;
     tracing::info!("exported the master keys");
+    // The keys matter more than the record of their export.
+    if !request.confirm_later
+        && let Err(error) = keys.note_exported(&file.ids()).await
+    {
+        tracing::warn!(%error, "failed to record the export of the master keys");
+    }
     Ok(Json(file))
+}
+
+async fn exported(Keys(keys): Keys, Json(list): Json<KeyList>) -> Reply<KeyringStatus> {
+    Ok(Json(keys.note_exported(&list.keys).await?))
+}
+
+async fn abandon(Keys(keys): Keys, Json(list): Json<KeyList>) -> Reply<KeyringStatus> {
+    Ok(Json(keys.abandon_keys(&list.keys).await?))
 }
 
 async fn import(Keys(keys): Keys, RawBody(text): RawBody) -> Reply<KeyringStatus> {

@@ -62,6 +62,7 @@ bodies! {
     identity::Policy, identity::Role, identity::User, import::ImportRequest,
     inline::InlineMoveRequest, join::IssuedJoinToken, join::JoinTokenRequest,
     join::JoinTokenInfo,
+    keyring::ExportRequest, keyring::KeyList,
     keyring::KeyringStatus, keyring::KmsKey, model::AddEnclosure, model::BucketAccess,
     model::BucketUsage, model::Drive, model::Enclosure, model::EnclosureResponse, model::ErrorBody,
     model::Fault, model::Group, model::MoveReplica, model::MoveRequest, model::MoveResponse,

@@ -35,6 +35,35 @@ pub struct KeyStatus {
     pub holders: Vec<u32>,
     /// Whether the process that responded holds it.
     pub held_here: bool,
+    /// Whether it was exported to a file, or imported from one.
+    #[serde(default)]
+    pub exported: bool,
+    /// Whether it is lost, and an operator has given it up.
+    #[serde(default)]
+    pub abandoned: bool,
+}
+
+impl KeyStatus {
+    /// Whether no running process is known to have it.
+    pub(crate) fn is_missing(&self) -> bool {
+        self.holders.is_empty() && !self.held_here
+    }
+}
+
+/// The body of `POST keyring/export`.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
+pub struct ExportRequest {
+    /// The keys count as exported only after `POST keyring/exported`, once they are stored.
+    #[serde(default)]
+    pub confirm_later: bool,
+}
+
+/// Some master keys.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct KeyList {
+    #[schema(value_type = Vec<String>)]
+    pub keys: Vec<KeyId>,
 }
 
 /// A named key for SSE-KMS.
