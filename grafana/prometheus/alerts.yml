@@ -559,6 +559,18 @@ groups:
             room. Free space, replace the failed drive or add enclosures.
           runbook_url: docs/operations/alerts.md#enfiladevolumesweakened
 
+      - alert: EnfiladeClockWrong
+        expr: max by (job) (enfilade_admin_wrong_clocks) > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $value }} clocks are more than a minute off"
+          description: >-
+            Run `enfilade status`, which names the enclosures, and correct their clocks. If most
+            are wrong alike, data expires by the wrong time.
+          runbook_url: docs/operations/alerts.md#enfiladeclockwrong
+
       - alert: EnfiladeVolumesAtRisk
         expr: max by (job) (enfilade_admin_volumes{health="at_risk"}) > 0
         for: 1m

@@ -1767,3 +1767,26 @@ tests:
       - eval_time: 4m
         alertname: EnfiladeVolumesWeakened
         exp_alerts: []
+
+  - name: a wrong clock alarms until it is corrected
+    interval: 1m
+    input_series:
+      - series: 'enfilade_admin_wrong_clocks{job="enfilade", instance="a"}'
+        values: "0 1 1 1 0"
+    alert_rule_test:
+      - eval_time: 90s
+        alertname: EnfiladeClockWrong
+        exp_alerts: []
+      - eval_time: 2m
+        alertname: EnfiladeClockWrong
+        exp_alerts:
+          - exp_labels: {severity: warning, job: enfilade}
+            exp_annotations:
+              summary: "1 clocks are more than a minute off"
+              description: >-
+                Run `enfilade status`, which names the enclosures, and correct their clocks. If most
+                are wrong alike, data expires by the wrong time.
+              runbook_url: docs/operations/alerts.md#enfiladeclockwrong
+      - eval_time: 4m
+        alertname: EnfiladeClockWrong
+        exp_alerts: []

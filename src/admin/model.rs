@@ -86,6 +86,19 @@ pub struct Status {
     /// The build of every process.
     #[serde(default)]
     pub processes: Vec<directory::ProcessVersion>,
+    /// Clocks that are over a minute from the time by which data expires. Needs cluster level 4.
+    #[serde(default)]
+    pub wrong_clocks: Vec<WrongClock>,
+}
+
+/// The wrong clock of an enclosure that runs a metadata service (PROTOCOLS 3).
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct WrongClock {
+    pub enclosure: u32,
+    /// Negative if it is behind.
+    pub ahead_seconds: i64,
+    /// Whether it is the only replica's clock, and its jump awaits correction or confirmation.
+    pub jumped: bool,
 }
 
 /// The number of failures that data and metadata tolerate (PROTOCOLS 1).

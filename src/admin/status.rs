@@ -4,6 +4,7 @@
 pub(super) mod blocked;
 pub(crate) mod census;
 pub(super) mod classes;
+mod clocks;
 pub(super) mod drives;
 pub mod durability;
 pub(super) mod gather;
@@ -24,6 +25,7 @@ use std::fmt::Debug;
 use std::sync::Arc;
 
 use enfilade_core::api::class::ClassCatalog;
+use enfilade_core::api::clocks::ClockReadings;
 use enfilade_core::api::device::DeviceStatus;
 use enfilade_core::api::document::Documents;
 use enfilade_core::api::heartbeat::DriveReport;
@@ -63,6 +65,8 @@ pub(crate) struct Facts {
     pub(crate) ledger_volumes: Vec<Volume>,
     /// Each replica's view of its group.
     pub(crate) groups: Vec<GroupStatus>,
+    /// The clocks of the metadata services, if the processes were queried.
+    pub(crate) clocks: ClockReadings,
     /// The drive reports from heartbeats.
     pub(crate) reports: Vec<DriveReport>,
     /// The reports of each process's roles.
@@ -148,6 +152,7 @@ pub(crate) fn build(facts: &Facts, processes: &[model::Process]) -> model::Statu
         unreachable_ports: facts.inspection.unreachable.clone(),
         groups,
         meta_devices: meta_devices(facts),
+        wrong_clocks: clocks::wrong(facts),
         ..model::Status::default()
     };
     status.reasons = reasons(&status, facts, &reports, processes);

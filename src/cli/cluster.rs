@@ -1,4 +1,4 @@
-//! `enfilade cluster`: manages the tokens and mutual TLS of a cluster.
+//! `enfilade cluster`: manages the tokens, mutual TLS and clock of a cluster.
 
 pub(crate) mod events;
 pub(crate) mod job;
@@ -40,6 +40,11 @@ pub enum ClusterCommand {
     /// Switches mutual TLS between the processes on or off, without downtime.
     #[command(subcommand)]
     Tls(TlsCommand),
+    /// Lets expiry and retention follow a clock that has jumped ahead. Check the date first.
+    ///
+    /// A cluster with one metadata replica asks for this after a jump of over an hour. All that is
+    /// due at the new time is then erased.
+    ConfirmClock(AdminArgs),
 }
 
 /// Flags of `cluster token`.
@@ -131,7 +136,15 @@ pub fn run(command: ClusterCommand) -> Running {
             ClusterCommand::Tls(TlsCommand::Enable(args)) => switch_tls(&args, true).await,
             ClusterCommand::Tls(TlsCommand::Disable(args)) => switch_tls(&args, false).await,
             ClusterCommand::Tls(TlsCommand::Status(args)) => show(&args, "tls", describe).await,
+            ClusterCommand::ConfirmClock(args) => confirm_clock(&args).await,
         }
+    })
+}
+
+async fn confirm_clock(args: &AdminArgs) -> Result<()> {
+    let reply: serde_json::Value = client(args)?.post("clock/confirm", &json!({})).await?;
+    print(args, &reply, || {
+        "expiry and retention follow the clock again within seconds\n".to_owned()
     })
 }
 

@@ -35,6 +35,8 @@ pub enum Bug {
     DiscardedSources,
     /// A drive that has gone back in time is not compared with the other members.
     UnnoticedRollback,
+    /// A leader erases data by its own clock.
+    OneClockDecides,
 }
 
 #[cfg(any(test, feature = "test-util"))]

@@ -14,6 +14,7 @@ use enfilade_placement::{
 };
 use serde::{Deserialize, Serialize};
 
+use crate::api::clocks::ClockReading;
 use crate::api::command::{GroupTime, Outcome, PartitionEnvelope};
 use crate::api::document::{DocumentPage, DocumentQuery};
 use crate::api::encoding::optional_bytes;
@@ -294,6 +295,10 @@ pub enum Call {
     },
     /// Reads the states that a restore has chosen for the partitions.
     LoadedEntries,
+    /// Reads the receiver's clock. Served by leaders and followers alike.
+    Clock,
+    /// Reads the time by which data may be erased.
+    AgreedTime,
 }
 
 /// The response to a [`Call`].
@@ -385,6 +390,10 @@ pub enum Answer {
     DeadVolumes(DueVolumes),
     /// The response to [`Call::LoadedEntries`].
     LoadedEntries(LoadedEntries),
+    /// The response to [`Call::Clock`].
+    Clock(ClockReading),
+    /// The response to [`Call::AgreedTime`], in milliseconds of Unix time.
+    AgreedTime(u64),
 }
 
 impl Answer {
@@ -425,7 +434,7 @@ impl Call {
             | Self::Blob { partition, .. } => Some(*partition),
             Self::Garbage(query) => Some(query.partition),
             Self::Time { group } | Self::Export { group, .. } => Some(*group),
-            Self::Groups => None,
+            Self::Groups | Self::Clock => None,
             Self::Root(_)
             | Self::Watch(_)
             | Self::Volumes(_)
@@ -443,6 +452,7 @@ impl Call {
             | Self::FoundShards(_)
             | Self::Loading
             | Self::LoadedEntries
+            | Self::AgreedTime
             | Self::Documents(_)
             | Self::DriveReports => Some(PartitionId::ROOT),
         }
@@ -472,6 +482,7 @@ impl Call {
             | Self::Loading
             | Self::LoadedEntries
             | Self::DeadVolumes { .. } => Level::THIRD,
+            Self::Clock | Self::AgreedTime => Level::FOURTH,
             _ => Level::FIRST,
         }
     }
@@ -504,6 +515,7 @@ impl Call {
             Self::Ledger { .. } => "ledger",
             Self::Heartbeat(_) => "heartbeat",
             Self::Groups => "groups",
+            Self::Clock | Self::AgreedTime => "clock",
             Self::Blob { .. } | Self::References { .. } => "blob",
             Self::Loading | Self::LoadedEntries => "loading",
             Self::LedgerOf(_) => "ledger_of",

@@ -5,6 +5,7 @@
 //! `GOLDEN=write make test ARGS="--lib golden"` writes the files anew.
 
 mod backup;
+mod clocks;
 mod commands;
 mod compression;
 mod copies;

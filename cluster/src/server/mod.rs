@@ -7,6 +7,7 @@
 mod admission;
 mod bootstrap;
 mod classes;
+mod clocks;
 mod control;
 mod device;
 mod exports;
@@ -90,6 +91,7 @@ pub(crate) struct Inner {
     probes: Probes,
     reads: ReadWatermarks,
     roles: RoleTracker,
+    clocks: clocks::Clocks,
     /// Limits the bytes of proposals in flight.
     proposals: AdmissionLimit,
     room: AdmissionLimit,
@@ -235,6 +237,8 @@ impl MetadataService {
                 Ok(self.0.beats.measured(answer))
             }
             Call::Groups => Ok(Answer::Groups(self.statuses())),
+            Call::Clock => Ok(Answer::Clock(self.read_clock())),
+            Call::AgreedTime => self.agreed_ms().map(Answer::AgreedTime),
             Call::Middle { partition } => self.middle(*partition).await.map(Answer::Middle),
             Call::Export { group, query } => self.export(*group, query).await.map(Answer::Export),
             // Garbage collection is suspended during a recovery.
@@ -293,7 +297,7 @@ impl MetadataService {
         if group.leads() {
             self.0.samples.note(partition, envelope);
         }
-        let command = Bytes::from(encode(envelope));
+        let command = Bytes::from(encode(&*self.at_agreed_time(envelope)?));
         let _under_way = self.0.proposals.take(partition, command.len())?;
         match group.propose(command).await? {
             Reply::Partition(outcome) => Ok(Answer::Outcome(outcome)),

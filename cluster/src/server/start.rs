@@ -219,6 +219,7 @@ impl MetadataService {
             probes: Probes::default(),
             reads: ReadWatermarks::default(),
             roles: RoleTracker::default(),
+            clocks: super::clocks::Clocks::default(),
             proposals,
             room,
             searches: super::search::Searches::default(),
@@ -252,6 +253,7 @@ impl MetadataService {
         self.supervise("meta_root_watch", Self::follow);
         self.supervise("meta_reachability", Self::watch_reachability);
         self.supervise("meta_heartbeat", Self::tell_roles);
+        self.supervise("meta_clocks", Self::compare_clocks);
         self.supervise("meta_pending_report", Self::report_pending);
         if let Some((database, device)) = rocks {
             let monitor = Arc::new(Mutex::new(DeviceMonitor::new(device, database)));

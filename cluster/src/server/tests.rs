@@ -2,6 +2,7 @@
 
 mod backup;
 mod changes;
+mod clocks;
 mod deposed;
 mod device;
 mod failover;

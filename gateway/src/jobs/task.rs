@@ -157,11 +157,15 @@ impl TaskContext {
         self.store().env.clock.wall_ms()
     }
 
-    /// A Unix time that has passed for both this gateway and the partition's leader.
+    /// The Unix time by which data may be erased (PROTOCOLS 3). Below level 4, it is one that has
+    /// passed for both this gateway and the partition's leader.
     ///
     /// # Errors
-    /// `Retry` when their clocks disagree, because one of them would expire data early.
+    /// `Retry` when those two disagree, because one of them would expire data early.
     pub(crate) async fn agreed_ms(&self) -> Result<u64, JobError> {
+        if let Some(agreed_ms) = self.store().metadata.agreed_ms().await? {
+            return Ok(agreed_ms);
+        }
         let work = self.store().metadata.work();
         let theirs = work.partition_status(self.partition).await?.wall_ms;
         let ours = self.now_ms();

@@ -104,7 +104,7 @@ struct Pass<'a> {
     task: &'a TaskContext,
     /// The configurations when it began. They only select; each action reads them again.
     rules: HashMap<BucketId, Arc<Lifecycle>>,
-    /// The time when it began, as checked against the leader's clock.
+    /// The agreed time when it began.
     calendar: Calendar,
     /// The monotonic time when it began.
     began: Duration,

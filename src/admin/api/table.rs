@@ -19,6 +19,7 @@ const SECTIONS: [Section; 7] = [
         "Cluster",
         &[
             cluster::status::routes,
+            cluster::clock::routes,
             cluster::directory::routes,
             cluster::events::routes,
             cluster::jobs::routes,

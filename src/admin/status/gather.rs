@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use enfilade_core::api::MetadataClient;
+use enfilade_core::api::clocks::ClockReadings;
 use enfilade_placement::durability::Hardware;
 use enfilade_placement::{Topology, Volume};
 
@@ -66,10 +67,17 @@ pub(crate) async fn gather(
         count_volumes(metadata, processes, wanted, &mut facts).await?;
         anyhow::Ok(facts)
     };
-    // An unresponsive replica delays `groups` by a timeout, so the rest runs concurrently.
-    let (groups, facts) = tokio::join!(metadata.groups(), root);
+    let clocks = async {
+        match inspector {
+            Some(_) => metadata.clocks(None).await,
+            None => Ok(ClockReadings::new()),
+        }
+    };
+    // An unresponsive replica delays these two by a timeout, so the rest runs concurrently.
+    let (groups, clocks, facts) = tokio::join!(metadata.groups(), clocks, root);
     Ok(Facts {
         groups: groups?,
+        clocks: clocks?,
         ..facts?
     })
 }

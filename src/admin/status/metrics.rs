@@ -32,6 +32,11 @@ pub(crate) fn gather(
         )?;
         ports(&gauges, status)?;
         if status.metadata {
+            gauges.one(
+                "enfilade_admin_wrong_clocks",
+                "Enclosures whose clock is over a minute from the time by which data expires",
+                status.wrong_clocks.len() as f64,
+            )?;
             redundancy(&gauges, status)?;
             drives(&gauges, status)?;
             classes(&gauges, status)?;

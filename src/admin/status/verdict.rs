@@ -68,6 +68,7 @@ pub(super) fn reasons(
         reasons.push(format!("{} has no leader", group_name(child.id)));
     }
     reasons.extend(status.meta_devices.iter().flat_map(device_reasons));
+    reasons.extend(status.wrong_clocks.iter().map(super::clocks::reason));
     reasons.extend(data_reasons(status));
     reasons.extend(restore_check::reason(&facts.documents, view));
     reasons
@@ -105,7 +106,7 @@ fn data_reasons(status: &model::Status) -> Vec<String> {
             "at least {subject} partly unreadable: some stripes have too few intact fragments; \
              check cables and controllers, and bring absent drives back. The shards that hold \
              those stripes are neither moved nor compacted until they decode, their objects are \
-             deleted, or `enfilade drive fail` gives a drive up"
+             deleted, or `enfilade drive fail --force` gives a drive up"
         ));
     }
     if volumes.at_risk > 0 {

@@ -310,6 +310,7 @@ impl Transport for MemoryGroups {
                 .map_err(read::failed),
             Call::DriveReports => Ok(Answer::DriveReports(self.beats.drives(Duration::ZERO))),
             Call::Groups => self.groups().map(Answer::Groups),
+            Call::AgreedTime => Ok(Answer::AgreedTime(self.env.clock.wall_ms())),
             Call::Middle { .. } => Ok(Answer::Middle(None)),
             _ => {
                 let settings = ReadSettings {

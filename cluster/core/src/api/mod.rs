@@ -5,6 +5,8 @@
 //! and on the wire.
 
 pub mod class;
+#[doc(hidden)]
+pub mod clocks;
 pub mod command;
 #[cfg(any(test, feature = "test-util"))]
 pub mod conformance;
@@ -290,6 +292,22 @@ pub trait MetadataClient: Send + Sync + 'static {
 
     /// Returns the status of every Raft group on every replica that responds.
     async fn groups(&self) -> Result<Vec<GroupStatus>>;
+
+    /// Reads the clocks of the given metadata services, or of all. Those that do not respond are
+    /// left out, and below level 4 all are.
+    #[doc(hidden)]
+    async fn clocks(
+        &self,
+        _of: Option<&[enfilade_placement::EnclosureId]>,
+    ) -> Result<clocks::ClockReadings> {
+        Ok(clocks::ClockReadings::new())
+    }
+
+    /// Returns the Unix time, in milliseconds, by which data may be erased: one that a majority of
+    /// the root group's clocks have reached (PROTOCOLS 3). `None` below level 4.
+    async fn agreed_ms(&self) -> Result<Option<u64>> {
+        Ok(None)
+    }
 
     /// Returns the next part of a group's rows. All parts come from one snapshot, taken after the
     /// first part was requested (PROTOCOLS 9). Fails with [`MetadataError::Invalid`] if the replica

@@ -7,11 +7,13 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 use enfilade_placement::{
-    BlobId, BucketId, DriveId, PartitionId, RequestId, Stamp, UploadId, Volume, VolumeId,
+    BlobId, BucketId, DriveId, EnclosureId, PartitionId, RequestId, Stamp, UploadId, Volume,
+    VolumeId,
 };
 
 use super::bucket::acked;
 use super::retry::{Client, RetryState, Transport, unexpected};
+use crate::api::clocks::ClockReadings;
 use crate::api::command::{Outcome, PartitionCommand, PartitionEnvelope, Refusal, WriteRequest};
 use crate::api::document::{DocumentPage, DocumentQuery};
 use crate::api::error::MetadataError;
@@ -478,6 +480,36 @@ impl<T: Transport> MetadataClient for Client<T> {
             }
         }
         Ok(statuses)
+    }
+
+    async fn clocks(&self, of: Option<&[EnclosureId]>) -> Result<ClockReadings> {
+        if self.level(Level::FOURTH, &mut self.effort()).await? < Level::FOURTH {
+            return Ok(ClockReadings::new());
+        }
+        let clock = &self.env.clock;
+        let ask = |replica| async move {
+            let limit = self.settings.attempt;
+            match self.transport.call(replica, &Call::Clock, limit).await {
+                Ok(Answer::Clock(reading)) => Some((replica, reading, clock.now())),
+                _ => None,
+            }
+        };
+        let replicas = of.map_or_else(|| self.transport.replicas(), <[_]>::to_vec);
+        let answers = futures::future::join_all(replicas.into_iter().map(ask)).await;
+        let now = clock.now();
+        let mut readings = ClockReadings::new();
+        for (replica, reading, at) in answers.into_iter().flatten() {
+            readings.insert(replica, reading.after(now.saturating_sub(at)));
+        }
+        Ok(readings)
+    }
+
+    async fn agreed_ms(&self) -> Result<Option<u64>> {
+        if self.level(Level::FOURTH, &mut self.effort()).await? < Level::FOURTH {
+            return Ok(None);
+        }
+        let call = Call::AgreedTime;
+        expect!(&call, self.ask_root(&call).await?, Answer::AgreedTime).map(Some)
     }
 
     async fn export(&self, query: ExportQuery) -> Result<ExportPart> {

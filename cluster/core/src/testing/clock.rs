@@ -6,7 +6,7 @@
 
 use std::cell::Cell;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -81,6 +81,42 @@ impl Clock for TestClock {
             Some(_) => tokio::time::sleep(time).await,
             None => self.advance(time),
         }
+    }
+}
+
+/// An error of wall clocks, which a test can change while they run.
+#[derive(Clone, Default)]
+pub struct Skew(Arc<AtomicI64>);
+
+impl Skew {
+    /// Sets the clocks ahead, or back if `days` is negative.
+    pub fn set_days(&self, days: i64) {
+        self.0.store(days * 86_400_000, Ordering::Relaxed);
+    }
+
+    /// Returns a clock that shows the time of `right` with this error.
+    pub fn on(&self, right: Arc<dyn Clock>) -> Arc<dyn Clock> {
+        Arc::new(Skewed(self.clone(), right))
+    }
+}
+
+struct Skewed(Skew, Arc<dyn Clock>);
+
+#[async_trait]
+impl Clock for Skewed {
+    fn now(&self) -> Duration {
+        self.1.now()
+    }
+
+    fn wall_ms(&self) -> u64 {
+        let Self(Skew(lead_ms), right) = self;
+        right
+            .wall_ms()
+            .saturating_add_signed(lead_ms.load(Ordering::Relaxed))
+    }
+
+    async fn sleep(&self, time: Duration) {
+        self.1.sleep(time).await;
     }
 }
 

@@ -241,7 +241,10 @@ impl Recorder {
                 let is_current = chain.incarnation == view.incarnation;
                 let tail = tails.get(&chain.group).filter(|_| is_current);
                 if tail.is_some_and(|tail| tail.drive == drive.id) {
-                    self.shorten(&chain, history);
+                    // A wrong clock would make all of the history look old.
+                    if drive.is_tight || self.service.is_clock_right() {
+                        self.shorten(&chain, history);
+                    }
                     continue;
                 }
                 let is_replaced = tail.is_some_and(|one| self.base_of(chain.group, one).is_some());
@@ -275,7 +278,12 @@ impl Recorder {
     /// Removes the files before the newest base that is at least as old as `history`.
     fn shorten(&self, chain: &Chain, history: Duration) {
         let files = chain.files();
-        let is_old = |index| self.age(chain, index).is_some_and(|age| age >= history);
+        let now_ms = self.service.env().clock.wall_ms();
+        // A base that a wrong clock has dated ahead is not old.
+        let is_old = |index| {
+            let age = |(_, saved_ms)| Duration::from_millis(now_ms.saturating_sub(saved_ms));
+            chain.head(index).map(age).is_ok_and(|age| age >= history)
+        };
         let base = files
             .iter()
             .rfind(|(index, kind)| *kind == Kind::Base && is_old(*index));

@@ -8,10 +8,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use enfilade_core::testing::{eventually, pace, until};
+use enfilade_core::testing::{Skew, eventually, pace, until};
 use enfilade_placement::{
     BlobId, BucketId, ChainId, ClusterId, EnclosureId, Incarnation, PartitionId, Profile, RequestId,
 };
+use parking_lot::Mutex;
 use tempfile::TempDir;
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
@@ -42,6 +43,8 @@ pub(super) struct Cluster {
     /// Each start gets another seed. A replica that repeated the request ids of its earlier run
     /// would get their stored results, and its commands would not be applied.
     starts: AtomicU64,
+    /// The error of each enclosure's wall clock.
+    skews: Mutex<BTreeMap<u32, Skew>>,
     pub(super) tune: fn(&mut Settings),
     /// The level that processes and clients can do that start from now on.
     pub(super) newest: Level,
@@ -126,6 +129,7 @@ impl Cluster {
             known: BTreeMap::new(),
             running: BTreeMap::new(),
             starts: AtomicU64::new(0),
+            skews: Mutex::default(),
             tune,
             newest,
         };
@@ -173,7 +177,8 @@ impl Cluster {
                 id: EnclosureId::new(id),
                 address: address.to_owned(),
             };
-            let env = Env::seeded(self.starts.fetch_add(1, Ordering::Relaxed));
+            let mut env = Env::seeded(self.starts.fetch_add(1, Ordering::Relaxed));
+            env.clock = self.skews.lock().entry(id).or_default().on(env.clock);
             match MetadataService::start(settings, replica, peers, env).await {
                 // Tasks of the one before it still let go of the folder.
                 Err(error) if read::report(&error).contains("is in use") => Err(error),
@@ -181,6 +186,11 @@ impl Cluster {
             }
         })
         .await
+    }
+
+    /// Sets the wall clock of an enclosure ahead or back, also across restarts.
+    pub(super) fn set_clock(&self, id: u32, days: i64) {
+        self.skews.lock().entry(id).or_default().set_days(days);
     }
 
     /// The identity of a process of its own.

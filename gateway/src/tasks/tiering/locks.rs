@@ -52,7 +52,8 @@ pub(super) async fn apply_lift(
     let Some(lift) = Lift::of(&entry.item) else {
         return Ok(());
     };
-    let (store, now_ms) = (task.store(), task.now_ms());
+    let store = task.store();
+    let now_ms = task.agreed_ms().await?;
     let tier_store = store.remotes.tier(tier).await?;
     // A write could bring back a manifest that garbage collection is deleting.
     if exists(&tier_store, &lift.copy, Component::Tombstone).await? {
@@ -79,13 +80,17 @@ pub(super) async fn is_locked_on_tier(
     entry: &OutboxEntry,
     name: &str,
 ) -> Result<bool, JobError> {
-    let (store, now_ms) = (task.store(), task.now_ms());
+    let store = task.store();
     if is_ours(store, tier, name) {
         return Ok(false);
     }
     let Some(manifest) = read(store, tier, name).await? else {
         return Ok(false);
     };
+    if manifest.attributes.lock == Lock::default() {
+        return Ok(false);
+    }
+    let now_ms = task.agreed_ms().await?;
     let mut unknown = beyond(&manifest.attributes.lock, &Lock::default(), now_ms);
     if unknown == Lock::default() {
         return Ok(false);

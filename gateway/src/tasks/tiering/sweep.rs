@@ -34,6 +34,7 @@ impl Handler for Sweep {
         let pass = Pass {
             job: self,
             task,
+            began_ms: task.agreed_ms().await?,
             descriptions: Descriptions::load(&tier_store).await?,
             tier_store: &tier_store,
             releases: Releases::new(self.tier),
@@ -54,6 +55,7 @@ struct Subject {
 struct Pass<'a> {
     job: &'a Sweep,
     task: &'a TaskContext,
+    began_ms: u64,
     tier_store: &'a TierStore,
     descriptions: Descriptions,
     releases: Releases,
@@ -66,7 +68,7 @@ impl Pass<'_> {
             .remotes
             .get(self.job.tier)
             .map(|tier| tier.keep_deleted_ms);
-        let age_ms = self.task.now_ms().saturating_sub(copy.modified_ms);
+        let age_ms = self.began_ms.saturating_sub(copy.modified_ms);
         let is_old = keep_ms.is_some_and(|keep_ms| age_ms >= keep_ms);
         if !copy.is_complete() && !is_old {
             return Ok(Verdict::Passed);

@@ -1,5 +1,6 @@
 //! The cluster as a whole: its status, processes, keys, settings and jobs.
 
+pub(super) mod clock;
 pub(super) mod directory;
 pub(super) mod events;
 pub(crate) mod jobs;
