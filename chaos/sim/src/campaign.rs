@@ -26,7 +26,7 @@ const ALLOCATOR: &str = "glibc.malloc.tcache_count=4096:glibc.malloc.mmap_thresh
 
 /// The injected bugs, each with the items that a seed needs to reach it, and words of the failure
 /// that shows it.
-const BUGS: [(Bug, &[Item], &str); 13] = [
+const BUGS: [(Bug, &[Item], &str); 16] = [
     (
         Bug::AppendBeforeSync,
         &[Item::HungDrive],
@@ -68,6 +68,13 @@ const BUGS: [(Bug, &[Item], &str); 13] = [
     ),
     (Bug::RehearsalDeletes, &[Item::Claim], "after a claim"),
     (Bug::OlderReplicaWins, &[Item::Failover], "newer write"),
+    (Bug::DiscardedSources, &[Item::BadReads], "unreadable"),
+    (Bug::UnnoticedRollback, &[Item::Rollback], "cannot be read"),
+    (
+        Bug::OneClockDecides,
+        &[Item::WrongClock, Item::Lifecycle],
+        "expiring/",
+    ),
 ];
 
 /// The bug with this name.

@@ -12,6 +12,7 @@ use bytes::Bytes;
 use enfilade_net::Stream;
 use futures::StreamExt as _;
 use hmac::{Hmac, KeyInit as _, Mac as _};
+use http::response::Parts;
 use http::{HeaderMap, StatusCode};
 use http_body_util::{BodyExt as _, StreamBody};
 use hyper::body::Frame;
@@ -47,7 +48,8 @@ pub(crate) struct Request {
     patience: Duration,
 }
 
-/// A complete response.
+/// A response, or the part of one that has arrived.
+#[derive(Debug)]
 pub(crate) struct Response {
     pub(crate) status: StatusCode,
     headers: HeaderMap,
@@ -59,14 +61,15 @@ pub(crate) struct Response {
 pub(crate) enum Silence {
     /// Nothing was sent.
     Unreachable,
-    Broken(String),
+    /// The cause, and the response if it had begun.
+    Broken(String, Option<Box<Response>>),
 }
 
 impl Display for Silence {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Unreachable => "no connection",
-            Self::Broken(why) => why,
+            Self::Broken(why, _) => why,
         })
     }
 }
@@ -111,6 +114,12 @@ impl Request {
     pub(crate) const fn patient(mut self, patience: Duration) -> Self {
         self.patience = patience;
         self
+    }
+
+    /// The value of its `Range` header, if it has one.
+    pub(crate) fn range(&self) -> Option<String> {
+        let range = self.headers.iter().find(|(name, _)| *name == "range");
+        range.map(|(_, value)| value.clone())
     }
 
     fn parameters(&self) -> String {
@@ -189,13 +198,22 @@ impl Request {
             .ok()
             .and_then(Result::ok)
             .ok_or(Silence::Unreachable)?;
-        match timeout(self.patience, self.converse(stream)).await {
-            Ok(response) => response.map_err(|error| Silence::Broken(format!("{error:#}"))),
-            Err(_) => Err(Silence::Broken("timed out".to_owned())),
+        let mut received = None;
+        let end = timeout(self.patience, self.converse(stream, &mut received)).await;
+        let response = received.map(|(head, body)| Response {
+            status: head.status,
+            headers: head.headers,
+            body: body.into(),
+        });
+        match (end, response) {
+            (Ok(Ok(())), Some(response)) => Ok(response),
+            (Ok(Err(why)), part) => Err(Silence::Broken(format!("{why:#}"), part.map(Box::new))),
+            (_, part) => Err(Silence::Broken("timed out".to_owned(), part.map(Box::new))),
         }
     }
 
-    async fn converse(self, stream: Stream) -> Result<Response> {
+    /// Leaves what has arrived in `received`, also after a failure.
+    async fn converse(self, stream: Stream, received: &mut Option<(Parts, Vec<u8>)>) -> Result<()> {
         let (mut sender, connection) =
             hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
         let _connection = AbortOnDropHandle::new(tokio::spawn(connection));
@@ -216,7 +234,7 @@ impl Request {
         let request = request.header("content-length", body.len());
         let request = request.body(StreamBody::new(frames.boxed()))?;
         let (head, mut incoming) = sender.send_request(request).await?.into_parts();
-        let mut body = Vec::new();
+        let (_, body) = received.insert((head, Vec::new()));
         while let Some(frame) = incoming.frame().await {
             let piece = frame?.into_data().unwrap_or_default();
             body.extend_from_slice(&piece);
@@ -224,11 +242,7 @@ impl Request {
                 sleep(pause.mul_f64(piece.len() as f64 / PIECE as f64)).await;
             }
         }
-        Ok(Response {
-            status: head.status,
-            headers: head.headers,
-            body: body.into(),
-        })
+        Ok(())
     }
 }
 

@@ -73,11 +73,14 @@ items! {
     LateReplies 35 [],
     OneWayPartition 35 [],
     CorruptDrive 25 [],
+    BadReads 25 [],
+    Rollback 35 [],
     HungDrive 30 [],
     FullDrive 20 [],
     LostDrive 20 [],
     LostMetadata 15 [],
     ClockJump 25 [],
+    WrongClock 35 [],
     SlowClient 20 [],
     TierFails 12 [TierMoves],
     TierThrottles 12 [TierMoves],
@@ -103,6 +106,8 @@ pub(crate) const BY_CHANCE: &[Item] = &[
     Item::RotateKeys,
     Item::CancelJob,
     Item::CorruptDrive,
+    Item::BadReads,
+    Item::Rollback,
     Item::SlowClient,
     Item::TierFails,
     Item::TierThrottles,
@@ -161,6 +166,14 @@ impl Plan {
         // Tiers are added before the upgrade, at a level that records no checksums.
         if items.contains(&Item::RaiseLevel) {
             items.remove(&Item::TierChecksums);
+        }
+        // A restore still orders backups by the clocks that dated them.
+        if items.contains(&Item::BackUp) {
+            items.remove(&Item::WrongClock);
+        }
+        // Below level 4, one wrong clock can expire data.
+        if items.contains(&Item::RaiseLevel) {
+            items.remove(&Item::WrongClock);
         }
         let parity = 1 + u8::from(draw(seed, "parity") < 25);
         let spare = items.contains(&Item::MoveReplica) || draw(seed, "spare") < 33;

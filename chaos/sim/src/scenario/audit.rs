@@ -12,6 +12,7 @@ use super::workload::{Session, entries};
 use super::{ADMIN, Scenario, TIERS};
 use crate::client::{element, elements, request};
 use crate::plan::Item;
+use crate::world::drive::SimDrive;
 use crate::world::{Host, trace};
 
 /// The reads that an audit sends at once.
@@ -151,12 +152,13 @@ impl Scenario {
 
     /// Takes m drives away. `status` must notice, and everything must still be readable.
     pub(super) async fn check_redundancy(&self) -> Result<()> {
-        let (mut drives, mut absent) = (self.drives(), self.agenda.borrow().victims.clone());
-        drives.shuffle(&mut *self.dice());
-        // Nothing may have read a drive's corruption yet, so that drive is among them.
-        absent.retain(|victim| drives.iter().any(|drive| drive.id == victim.id));
-        drives.retain(|drive| absent.iter().all(|victim| drive.id != victim.id));
-        absent.extend(drives);
+        let mut absent = self.drives();
+        absent.shuffle(&mut *self.dice());
+        // Nothing may have read a drive's corruption yet, so that drive is among them. Any other
+        // victim must have been repaired, which only the absence of other drives shows.
+        let victims = self.agenda.borrow().victims.clone();
+        let is_victim = |drive: &SimDrive| victims.iter().any(|victim| victim.id == drive.id);
+        absent.sort_by_key(|drive| is_victim(drive) != self.plan.has(Item::CorruptDrive));
         absent.retain(|drive| !self.agenda.borrow().lost.contains(&drive.id));
         absent.truncate(self.plan.profile.1.into());
         for drive in &absent {

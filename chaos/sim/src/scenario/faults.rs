@@ -17,18 +17,21 @@ use crate::world::drive::SimDrive;
 use crate::world::network::Stall;
 use crate::world::{Host, machine, trace};
 
-const FAULTS: [Item; 14] = [
+const FAULTS: [Item; 17] = [
     Item::PowerCut,
     Item::Restart,
     Item::LostReplies,
     Item::LateReplies,
     Item::OneWayPartition,
     Item::CorruptDrive,
+    Item::BadReads,
+    Item::Rollback,
     Item::HungDrive,
     Item::FullDrive,
     Item::LostDrive,
     Item::LostMetadata,
     Item::ClockJump,
+    Item::WrongClock,
     Item::TierFails,
     Item::TierThrottles,
     Item::TierLies,
@@ -116,6 +119,9 @@ impl Scenario {
                 self.stall(fault, host, time).await;
             }
             Item::LostMetadata => self.lose_metadata().await?,
+            Item::BadReads => self.misread(time).await,
+            Item::Rollback => self.roll_back(time).await?,
+            Item::WrongClock => self.misdate(time).await,
             Item::ClockJump if self.chance(30) => {
                 self.occur(fault, "all hosts are suspended");
                 self.world.jump(self.between(SECOND..MINUTE)).await;
@@ -176,6 +182,64 @@ impl Scenario {
         if fault == Item::LostReplies {
             stalls.into_iter().for_each(Stall::lose);
         }
+    }
+
+    /// Lets more than m enclosures return wrong bytes, for a time or until the faults end.
+    async fn misread(&self, time: Duration) {
+        let mut hosts = self.enclosures.borrow().clone();
+        hosts.shuffle(&mut *self.dice());
+        hosts.truncate(usize::from(self.plan.profile.1) + self.pick(&[1, 2]));
+        let of_host = |host: &Host| self.world.process(*host).drives.clone();
+        let drives = Vec::from_iter(hosts.iter().flat_map(of_host));
+        let lasts = self.chance(50);
+        let places: usize = drives.iter().map(SimDrive::misread).sum();
+        if places > 0 {
+            let what = format_args!("{places} places on {hosts:?}, lasting: {lasts}");
+            self.occur(Item::BadReads, what);
+        }
+        if !lasts {
+            sleep(2 * time).await;
+            drives.iter().for_each(SimDrive::read_right);
+        }
+    }
+
+    /// Gives garbage collection and compaction time to meet a lasting misread, and ends it.
+    pub(super) async fn end_misreads(&self) {
+        if trace::has_occurred(Item::BadReads) {
+            self.wait(25).await;
+        }
+        self.drives().iter().for_each(SimDrive::read_right);
+    }
+
+    /// Takes a snapshot of a drive's logs, and puts it back after a power cut.
+    async fn roll_back(&self, time: Duration) -> Result<()> {
+        let drive = self.victim();
+        let hosts = self.enclosures.borrow().clone();
+        let holds = |host: &Host| {
+            let drives = &self.world.process(*host).drives;
+            drives.iter().any(|one| one.id == drive.id)
+        };
+        let Some(host) = hosts.into_iter().find(holds) else {
+            return Ok(());
+        };
+        let snapshot = drive.logs();
+        sleep(time).await;
+        self.world.power_off(host).await;
+        if !self.world.process(host).is_running() && !snapshot.is_empty() {
+            self.occur(Item::Rollback, format_args!("{} by {time:?}", drive.id));
+            drive.roll_back(&snapshot)?;
+        }
+        self.world.start(host).await;
+        Ok(())
+    }
+
+    /// Sets the clock of one enclosure 400 days ahead. It is the same one for the whole run.
+    async fn misdate(&self, time: Duration) {
+        let host = Host(1 + (self.plan.seed % u64::from(self.plan.enclosures)) as u8);
+        self.occur(Item::WrongClock, format_args!("{host} for {time:?}"));
+        machine::skew(host, 400 * 86_400);
+        sleep(time).await;
+        machine::skew(host, 0);
     }
 
     async fn lose_metadata(&self) -> Result<()> {

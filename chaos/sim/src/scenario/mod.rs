@@ -6,6 +6,7 @@ mod faults;
 mod model;
 mod nas;
 mod operator;
+mod ranges;
 mod recovery;
 mod settle;
 mod setup;
@@ -129,6 +130,7 @@ impl Scenario {
     }
 
     async fn conclude(&self) -> Result<()> {
+        self.end_misreads().await;
         self.say("the faults end");
         if self.chance(80) {
             self.world.calm().await;

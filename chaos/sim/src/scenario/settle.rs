@@ -264,8 +264,9 @@ impl Scenario {
             Ok(())
         };
         self.until("everything can be deleted", delete).await?;
-        // Blobs that a restore left unreferenced wait for the monthly reference check.
-        if self.plan.has(Item::Restore) {
+        // Blobs that a restore left unreferenced, or that came back with a snapshot, wait for the
+        // monthly reference check.
+        if self.plan.has(Item::Restore) || self.plan.has(Item::Rollback) {
             for time in [8 * DAY, 31 * DAY] {
                 self.idle(time).await;
                 self.wait(5).await;

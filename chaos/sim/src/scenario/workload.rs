@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep};
 
 use super::model::{EXPIRING, LOCKED, Lock, PLAIN, RETENTION, Version, Write};
 use super::setup::CLASS;
-use super::{DAY, GATEWAYS, SECOND, Scenario};
+use super::{DAY, GATEWAYS, SECOND, Scenario, ranges};
 use crate::client::{Request, Response, Silence, element, elements, request};
 use crate::plan::Item;
 use crate::world::{Host, trace};
@@ -52,9 +52,17 @@ impl Session {
 
     /// Sends a request. `expected` are the error codes that count as a response.
     async fn attempt(self, request: Request, expected: &[&str]) -> Result<Attempt> {
-        let response = match request.paced(self.pause).send(self.gateway).await {
+        Self::classify(self.send(request).await, expected)
+    }
+
+    async fn send(self, request: Request) -> Result<Response, Silence> {
+        request.paced(self.pause).send(self.gateway).await
+    }
+
+    fn classify(sent: Result<Response, Silence>, expected: &[&str]) -> Result<Attempt> {
+        let response = match sent {
             Ok(response) => response,
-            Err(Silence::Broken(why)) => return Ok(Err(Outcome::Unknown { why })),
+            Err(Silence::Broken(why, _)) => return Ok(Err(Outcome::Unknown { why })),
             Err(why) => {
                 return Ok(Err(Outcome::Refused {
                     why: why.to_string(),
@@ -76,6 +84,9 @@ impl Session {
             }
             200 | 503 => Outcome::Unknown { why },
             _ if REFUSALS.contains(&code) => Outcome::Refused { why },
+            403 if code == "RequestTimeTooSkewed" && trace::has_occurred(Item::WrongClock) => {
+                Outcome::Refused { why }
+            }
             _ => bail!("a correct request got {why}"),
         }))
     }
@@ -406,13 +417,31 @@ impl Scenario {
         let path = format!("{bucket}/{key}");
         let mut get = request("GET", &path);
         if self.chance(25) {
-            let suffix = self.dice().random_range(1..100_000);
-            get = get.header("range", format_args!("bytes=-{suffix}"));
+            let first = self.dice().random_range(0..self.shortest(bucket, &key));
+            let len = self.dice().random_range(1..100_000);
+            let range = match self.pick(&[0, 1, 2]) {
+                0 => format!("bytes=-{len}"),
+                1 => format!("bytes={first}-"),
+                _ => format!("bytes={first}-{}", first + len),
+            };
+            get = get.header("range", range);
         }
         self.read(session, get, path).await.map(drop)
     }
 
-    /// Sends a GET for an object or its end, and records it as a read of `key`.
+    /// The least length that a key has had, as far as is known now.
+    fn shortest(&self, bucket: &str, key: &str) -> usize {
+        let model = self.model.borrow();
+        let writes = model.writes.values();
+        let writes = writes.filter(|write| write.bucket == bucket && write.key == key);
+        writes
+            .map(|write| write.bytes.len())
+            .min()
+            .unwrap_or(0)
+            .max(1)
+    }
+
+    /// Sends a GET for an object or a range of it, and records it as a read of `key`.
     pub(super) async fn read(
         &self,
         session: Session,
@@ -423,7 +452,24 @@ impl Scenario {
         // After a recovery, a placeholder delete marker may have the id of a deleted version.
         let absent = ["NoSuchKey", "NoSuchVersion", "MethodNotAllowed"];
         let known = 2 + usize::from(session.gateway == Host::SECOND);
-        let attempt = session.attempt(get, &absent[..known]).await?;
+        let range = get.range();
+        let sent = session.send(get).await;
+        let received = match &sent {
+            Ok(response) => Some(response),
+            Err(Silence::Broken(_, part)) => part.as_deref(),
+            Err(Silence::Unreachable) => None,
+        };
+        if let Some(response) = received {
+            let model = self.model.borrow();
+            let checked = ranges::check(&model, &key, range.as_deref(), response, sent.is_ok());
+            checked.with_context(|| format!("a read of {key:?} with the range {range:?}"))?;
+        }
+        let attempt = match sent {
+            Ok(response) if response.status == 416 => Err(Outcome::Refused {
+                why: "the range is beyond the end".to_owned(),
+            }),
+            sent => Session::classify(sent, &absent[..known])?,
+        };
         let value = match &attempt {
             Ok(response) if response.status == 200 => {
                 let mut reading = Reading::default();
@@ -433,13 +479,7 @@ impl Scenario {
             Ok(response) if response.status == 206 => {
                 let model = self.model.borrow();
                 let write = model.writes.get(response.header("etag"));
-                let write = write.filter(|write| write.bytes.ends_with(&response.body));
-                Some(
-                    write
-                        .with_context(|| format!("a range of {key:?} has wrong bytes"))?
-                        .value
-                        .clone(),
-                )
+                write.map(|write| write.value.clone())
             }
             _ => None,
         };

@@ -1,7 +1,10 @@
 //! A drive of the simulation: the engine's in-memory drive, which here also takes time to sync,
-//! hangs and disappears. Backups and the move journal go to a real folder.
+//! hangs, misreads, disappears and goes back in time. Backups and the move journal go to a real
+//! folder.
 
+use std::collections::BTreeMap;
 use std::io::IoSlice;
+use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
@@ -17,6 +20,7 @@ use enfilade_storage_node::drive::{
     Drive, DriveError, DriveFile, FileSystemId, Open, QueuedRead, ReadGuard, ReadMode, Result,
     Space,
 };
+use parking_lot::Mutex;
 use rand::Rng;
 
 /// The longest time that a sync takes.
@@ -37,6 +41,14 @@ struct State {
     /// The number of faults that make it hang.
     hangs: AtomicU32,
     is_absent: AtomicBool,
+    /// The places that read wrong, by the name of their log.
+    misread: Mutex<BTreeMap<String, Vec<Misread>>>,
+}
+
+/// Bytes of a log that read wrong while they are stored at this offset.
+struct Misread {
+    offset: u64,
+    stored: [u8; 16],
 }
 
 impl SimDrive {
@@ -91,6 +103,37 @@ impl SimDrive {
         self.state.is_absent.store(is_absent, Ordering::Relaxed);
     }
 
+    /// Lets the first bytes of each proven append read wrong, until [`Self::read_right`]. Returns
+    /// their number.
+    pub(crate) fn misread(&self) -> usize {
+        let places = |(name, log): (String, Vec<u8>)| (name, proven_payloads(&log));
+        let misread = BTreeMap::from_iter(self.logs().into_iter().map(places));
+        let count = misread.values().map(Vec::len).sum();
+        *self.state.misread.lock() = misread;
+        count
+    }
+
+    pub(crate) fn read_right(&self) {
+        self.state.misread.lock().clear();
+    }
+
+    /// Replaces the shard logs of a drive that has no power with earlier ones from [`Self::logs`].
+    pub(crate) fn roll_back(&self, logs: &[(String, Vec<u8>)]) -> Result<()> {
+        let drive = self.memory.replug();
+        for (name, _) in self.logs() {
+            drive.remove(&name)?;
+        }
+        // A full drive has had room for them before.
+        drive.set_capacity(self.capacity.max(1 << 40));
+        for (name, content) in logs {
+            let file = drive.open(name, Open::New)?;
+            file.write_at(0, &[IoSlice::new(content)])?;
+            file.sync()?;
+        }
+        drive.set_capacity(self.capacity);
+        drive.sync_folder("shards")
+    }
+
     /// The names and the contents of its shard logs.
     pub(crate) fn logs(&self) -> Vec<(String, Vec<u8>)> {
         let names = self.memory.replug().list("shards").unwrap_or_default();
@@ -98,6 +141,31 @@ impl SimDrive {
         let log = |name: String| self.memory.content(&name).map(|content| (name, content));
         names.filter_map(log).collect()
     }
+}
+
+/// The starts of the payloads that a later record proves synced. Damage to any other looks like a
+/// torn tail (PROTOCOLS 24).
+fn proven_payloads(log: &[u8]) -> Vec<Misread> {
+    let number = |at: usize, len: usize| {
+        let bytes = log[at..at + len].iter().rev();
+        bytes.fold(0, |number, byte| number << 8 | usize::from(*byte))
+    };
+    let (mut payloads, mut synced) = (Vec::new(), 0);
+    for at in (0..log.len().saturating_sub(96)).step_by(8) {
+        if log[at..].starts_with(b"EFLR\x01\x00") {
+            synced = synced.max(number(at + 32, 8));
+            let start = at + number(at + 8, 4);
+            payloads.push(start..start + number(at + 12, 4));
+        }
+    }
+    payloads.retain(|payload| payload.len() >= 16 && payload.end <= synced);
+    let misread = |payload: Range<usize>| {
+        Some(Misread {
+            offset: payload.start as u64,
+            stored: *log.get(payload)?.first_chunk()?,
+        })
+    };
+    payloads.into_iter().filter_map(misread).collect()
 }
 
 impl State {
@@ -108,8 +176,21 @@ impl State {
         }
     }
 
+    /// Whether a read may take the paths that do not block, and that see the stored bytes.
     fn responds(&self) -> bool {
-        self.hangs.load(Ordering::Relaxed) == 0 && self.check().is_ok()
+        let reads_right = self.misread.lock().is_empty();
+        self.hangs.load(Ordering::Relaxed) == 0 && self.check().is_ok() && reads_right
+    }
+
+    /// Changes the bytes that were read from an offset of a log, where they are to read wrong.
+    fn distort(&self, name: &str, offset: u64, bytes: &mut [u8]) {
+        for place in self.misread.lock().get(name).into_iter().flatten() {
+            let rest = place.offset.checked_sub(offset);
+            let rest = rest.and_then(|skipped| bytes.get_mut(skipped as usize..));
+            if let Some(rest) = rest.filter(|rest| rest.starts_with(&place.stored)) {
+                rest[0] ^= 0xff;
+            }
+        }
     }
 
     /// Blocks while the drive hangs. The scoped threads of a log's recovery are real, and do not.
@@ -140,6 +221,7 @@ impl Drive for SimDrive {
         Ok(Arc::new(File(
             self.memory.open(name, how)?,
             Arc::clone(&self.state),
+            name.to_owned(),
         )))
     }
 
@@ -192,13 +274,15 @@ impl Drive for SimDrive {
     }
 }
 
-struct File(Arc<dyn DriveFile>, Arc<State>);
+/// A file, the state of its drive, and the name under which it was opened.
+struct File(Arc<dyn DriveFile>, Arc<State>, String);
 
 impl DriveFile for File {
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> Result<usize> {
-        self.1
-            .access()
-            .and_then(|()| self.0.read_at(offset, buffer))
+        self.1.access()?;
+        let len = self.0.read_at(offset, buffer)?;
+        self.1.distort(&self.2, offset, &mut buffer[..len]);
+        Ok(len)
     }
 
     fn read_held(&self, offset: u64, len: usize) -> Option<Vec<u8>> {
