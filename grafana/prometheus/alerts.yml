@@ -31,8 +31,12 @@ groups:
       # The next three rules start from `up`, which Prometheus writes for as long as an outage
       # lasts. They recognize a cluster by the name of its job or by the labels of discovery.
       - alert: EnfiladeNoProcess
+        # If the targets vanish, as when Prometheus restarts, it lasts until EnfiladeNoTargets fires.
         expr: >-
-          count by (job) (up{job="enfilade", role!="nas"} or up{role=~"enclosure|up", cluster!=""})
+          count by (job) (
+            last_over_time(up{job="enfilade", role!="nas"}[10m])
+            or up{role=~"enclosure|up", cluster!=""}
+          )
           unless on (job) up{role!="nas"} == 1
         for: 30s
         labels:

@@ -1497,11 +1497,22 @@ tests:
       - expr: *critical
         eval_time: 8m
         exp_samples:
+          - {labels: '{job="enfilade", alertname="EnfiladeNoProcess"}', value: 1}
           - {labels: '{job="enfilade", alertname="EnfiladeNoTargets"}', value: 1}
       - expr: *critical
         eval_time: 3h
         exp_samples:
           - {labels: '{job="enfilade", alertname="EnfiladeNoTargets"}', value: 1}
+
+  - name: an outage alarms without a gap when Prometheus restarts and discovers nothing
+    interval: 1m
+    input_series:
+      - series: 'up{job="enfilade", instance="a", role="enclosure", cluster="c"}'
+        values: "0x4"
+    promql_expr_test:
+      - expr: 'sum_over_time(absent(ALERTS{severity="critical", alertstate="firing"})[28m:1m])'
+        eval_time: 30m
+        exp_samples: []
 
   - name: the last gateway alarms also after discovery has dropped it
     interval: 1m
