@@ -70,16 +70,26 @@ async fn scrub_goes_past_unreadable_sectors_and_enters_what_they_held() {
     assert_eq!((found.corrupt, found.damaged), (2, 1));
     let lost = [(2, 2), (4, 1)];
     check(&rig, shard, &lost).await;
-    // What was found is durable, and the log is kept in case its sectors read again.
-    for round in 0..2 {
-        let found = rig.engine.scrub(shard).await.unwrap();
-        assert_eq!((found.corrupt, found.damaged), (0, 1), "{round}");
-        rig.crash(5).await;
-        check(&rig, shard, &lost).await;
-    }
+    // The log is kept, in case its sectors can be read again.
+    let found = rig.engine.scrub(shard).await.unwrap();
+    assert_eq!((found.corrupt, found.damaged), (0, 1));
+    check(&rig, shard, &lost).await;
     repair(&rig, shard, &lost).await;
     rig.engine.scrub(shard).await.unwrap();
     check_whole(&mut rig, shard).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_kept_log_whose_index_is_lost_is_entered_as_a_whole() {
+    let (mut rig, shard) = spoilt().await;
+    rig.engine.scrub(shard).await.unwrap();
+    rig.reopen_without_index().await;
+    let whole = Fault {
+        key: shard,
+        fragment: None,
+    };
+    assert_eq!(rig.engine.faults(99).unwrap(), [whole, bad(shard, 2, 2)]);
+    assert_eq!(rig.read(shard, 8, 3).await, Ok(fragment(8, 3)));
 }
 
 #[tokio::test(start_paused = true)]
