@@ -37,6 +37,8 @@ pub enum Bug {
     UnnoticedRollback,
     /// A leader erases data by its own clock.
     OneClockDecides,
+    /// Metadata that has gone back in time is not compared with its saved changes.
+    UnnoticedSetBack,
 }
 
 #[cfg(any(test, feature = "test-util"))]

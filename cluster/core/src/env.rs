@@ -127,6 +127,17 @@ pub fn is_simulated() -> bool {
     false
 }
 
+/// The length of a page or a batch. A simulation may shorten it, so that little data takes several.
+#[doc(hidden)]
+#[inline]
+pub fn page<T: From<u8> + Ord>(len: T) -> T {
+    #[cfg(any(test, feature = "test-util"))]
+    if let Some(short) = crate::testing::simulation::PAGE_LEN.get() {
+        return len.min(short.into());
+    }
+    len
+}
+
 /// Runs blocking work on the blocking thread pool, or as a coroutine in a simulation.
 pub fn spawn_blocking<F, T>(work: F) -> JoinHandle<T>
 where

@@ -414,6 +414,9 @@ impl RaftLogStorage<TypeConfig> for GroupLog {
             let mut state = self.state();
             let gone = state.kept.or(state.purged.map(|purged| purged.index + 1));
             before = before.max(gone.unwrap_or(0)).min(upto.index + 1);
+            if before <= upto.index {
+                tracing::trace!(target: "guard", "unsaved raft entries are kept in a purge");
+            }
             state.kept = (before <= upto.index).then_some(before);
             state.drop_entries(upto.index + 1, true);
             state.purged = Some(upto);

@@ -11,6 +11,7 @@ use enfilade_core::api::document::Documents;
 use enfilade_core::api::level::Level;
 use enfilade_core::api::query::PAGE_MAX;
 use enfilade_core::api::work::{Item, OutboxEntry, Queue, TaskOp};
+use enfilade_core::env;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
@@ -289,7 +290,8 @@ impl Drain<'_> {
 
     async fn retry_batch(&self, after: u64, frontier: u64) -> Result<(), JobError> {
         let (task, work) = (self.task, self.task.store().metadata.work());
-        let mut entries = (work.outbox(task.partition, self.queue, after, BATCH)).await?;
+        let mut entries =
+            (work.outbox(task.partition, self.queue, after, env::page(BATCH))).await?;
         entries.retain(|entry| entry.sequence <= frontier);
         let is_end = entries.is_empty();
         let (round, result) = self.deliver(entries).await;
@@ -344,15 +346,19 @@ impl Drain<'_> {
     async fn due_entries(&self, after: u64) -> Result<Vec<OutboxEntry>, JobError> {
         let (task, queue) = (self.task, self.queue);
         let (store, work) = (task.store(), task.store().metadata.work());
-        let mut entries = work.outbox(task.partition, queue, after, BATCH).await?;
+        let mut entries = work
+            .outbox(task.partition, queue, after, env::page(BATCH))
+            .await?;
         if entries.is_empty() {
             return Ok(entries);
         }
-        let is_short = entries.len() < BATCH as usize && queue == Queue::Placement;
+        let is_short = entries.len() < env::page(BATCH) as usize && queue == Queue::Placement;
         if is_short && task.packs() && entries.iter().any(|entry| self.is_batched(entry)) {
             // A trickle of small objects then shares a pack too.
             self.pause(batch::OPEN_MAX).await?;
-            entries = work.outbox(task.partition, queue, after, BATCH).await?;
+            entries = work
+                .outbox(task.partition, queue, after, env::page(BATCH))
+                .await?;
         }
         // Read second, so that it includes everything that was queued with the entries.
         let status = work.partition_status(task.partition).await?;

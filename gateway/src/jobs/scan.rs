@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use enfilade_core::api::root::Bucket;
 use enfilade_core::api::work::{ScanCursor, ScanPage, ScanQuery, ScannedVersion};
+use enfilade_core::env;
 use parking_lot::Mutex;
 
 use super::slices::{SLICE_MIN, Survey};
@@ -269,7 +270,7 @@ impl<'a> Pages<'a> {
                 bucket: bucket.id,
                 prefix: prefix.clone(),
                 after: after.cloned(),
-                limit: PAGE,
+                limit: env::page(PAGE),
                 inline_min: self.inline_min,
             };
             // An in-process client may never yield, and the lease is renewed on this task.

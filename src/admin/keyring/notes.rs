@@ -1,4 +1,4 @@
-//! What operators have done about the master keys. It is kept apart from the manifest, which
+//! The exports and abandonments of master keys. They are kept apart from the manifest, which
 //! earlier releases write again without the fields that they do not know.
 
 use std::collections::BTreeSet;

@@ -152,6 +152,7 @@ pub(super) async fn drop_unknown(
 ) -> Result<(), EngineError> {
     let drive = engine.id();
     if context.keeps_unnamed() {
+        tracing::trace!(target: "guard", "an unknown shard is kept after a restore");
         return Ok(());
     }
     if context.node.identity().incarnation == FIRST_LIFE {
@@ -167,6 +168,7 @@ pub(super) async fn drop_unknown(
             match context.metadata.blob(&owner.at, held.blob).await {
                 Ok(None) => {}
                 Ok(Some(_)) => {
+                    tracing::trace!(target: "guard", "a referenced unknown shard is kept");
                     tracing::error!(%drive, ?key, "referenced shard has an unknown volume");
                     return Ok(());
                 }

@@ -421,7 +421,9 @@ fn verified(request: &ReadRequest, range: &FragmentRange, blocks: Blocks) -> Opt
         stripe: range.stripe,
         index: request.at.member,
     };
-    verify_blocks(seed, blocks.first, &blocks.bytes, &blocks.checksums).ok()?;
+    verify_blocks(seed, blocks.first, &blocks.bytes, &blocks.checksums)
+        .inspect_err(|_| tracing::trace!(target: "guard", "a received fragment fails its checksum"))
+        .ok()?;
     blocks.cut(range)
 }
 

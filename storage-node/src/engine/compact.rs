@@ -176,11 +176,13 @@ impl Compaction {
             return Err(CompactError::Gone);
         }
         if log.row.damaged > 0 {
+            tracing::trace!(target: "guard", "a damaged log is not compacted");
             return Err(CompactError::Damaged);
         }
         let old = key.log(log.row.incarnation);
         let marked = engine.told(engine.rows().all_bad(old, 1))?;
         if !marked.is_empty() && !Bug::DiscardedSources.is_on() {
+            tracing::trace!(target: "guard", "a log with corrupt fragments is not compacted");
             return Err(CompactError::Corrupt);
         }
         let needed = log.tail.saturating_sub(log.row.dead + log.row.waste);

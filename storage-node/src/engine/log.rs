@@ -368,6 +368,7 @@ impl Scan<'_> {
                 index: self.key.member,
             };
             if verify(seed, &bytes, &fragment.checksums).is_err() {
+                tracing::trace!(target: "guard", "a log record payload fails its checksum");
                 return Ok(false);
             }
             at += u64::from(fragment.len);

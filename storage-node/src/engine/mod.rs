@@ -441,6 +441,9 @@ impl Engine {
             .iter()
             .partition(|freed| freed.offset + freed.len <= proven);
         let now: Vec<FreedRange> = now;
+        if !later.is_empty() {
+            tracing::trace!(target: "guard", "unsynced deleted fragments are not punched");
+        }
         *waiting = later;
         drop(waiting);
         let mut punched = 0;

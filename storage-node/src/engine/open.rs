@@ -288,6 +288,7 @@ fn drop_unborn(
         drive.remove(&key.file())?;
         return Ok(drive.sync_folder(SHARDS)?);
     }
+    tracing::trace!(target: "guard", "a log without a valid head is set aside");
     tracing::error!(drive = %id, ?key, len, "quarantining shard log without a valid head");
     drive.create_folder(SET_ASIDE)?;
     let (_, name) = key

@@ -427,6 +427,7 @@ fn check(key: ShardKey, append: &Append) -> Result<(), EngineError> {
             )));
         }
         verify(seed, bytes, &fragment.checksums)
+            .inspect_err(|_| tracing::trace!(target: "guard", "an append fails its checksum"))
             .map_err(|error| EngineError::Invalid(format!("stripe {stripe}: {error}")))?;
     }
     Ok(())

@@ -259,6 +259,7 @@ impl Record {
         let header = bytes.get(..len).ok_or(RecordError::Invalid)?;
         let (covered, crc) = header.split_at(len - 4);
         if crc != header_crc(incarnation, offset, covered).to_le_bytes() {
+            tracing::trace!(target: "guard", "a log record header fails its checksum");
             return Err(RecordError::Invalid);
         }
         let mut reader = Reader(covered);

@@ -251,6 +251,7 @@ impl Recovery<'_> {
         if let Some(from) = cut {
             // An unreadable tail may hold acknowledged records, so it must not be truncated.
             if let Some(error) = self.unread.from(from) {
+                tracing::trace!(target: "guard", "an unreadable log tail is kept");
                 return Err(DriveError::Unreadable(error).into());
             }
             scan.file.set_len(from)?;

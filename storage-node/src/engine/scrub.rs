@@ -266,6 +266,7 @@ fn verify_run(
         let header = headers.get((run.skip + index) as usize);
         let whole = header.is_some_and(|header| verify(seed, &bytes, &header.checksums).is_ok());
         if !whole {
+            tracing::trace!(target: "guard", "a scrubbed fragment fails its checksum");
             rotten.push((stripe, at));
         }
     }

@@ -14,7 +14,7 @@ pub const DEVIATION_MAX: Duration = Duration::from_secs(60);
 /// The clock of a metadata service, in milliseconds of Unix time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClockReading {
-    /// What it shows.
+    /// Its reading.
     pub wall_ms: u64,
     /// The same, less a jump that awaits confirmation. `None` just after a start.
     pub trusted_ms: Option<u64>,

@@ -244,6 +244,7 @@ impl Reader {
         let damaged =
             |reason: &str| BackupError::damaged(&self.path, format!("frame {number} {reason}"));
         if checksum(number, &body) != sum {
+            tracing::trace!(target: "guard", "a frame of a backup file fails its checksum");
             return Err(damaged("does not match its checksum"));
         }
         self.frames += 1;

@@ -92,6 +92,7 @@ impl<T: Transport> Client<T> {
         if empty {
             self.fence(bucket, Fence::Emptied, effort).await?;
         } else {
+            tracing::trace!(target: "guard", "a bucket not proven empty is kept");
             // Lift the fence before clearing the root's mark, so that a crash in between is
             // resumed.
             let lifted = Bucket {

@@ -16,6 +16,8 @@ thread_local! {
     static RUNNING: Cell<bool> = const { Cell::new(false) };
     /// The newest level that processes support if they start now, as if of an older release.
     pub static NEWEST_LEVEL: Cell<Level> = const { Cell::new(Level::NEWEST) };
+    /// The length to which [`crate::env::page`] cuts pages.
+    pub static PAGE_LEN: Cell<Option<u8>> = const { Cell::new(None) };
 }
 
 /// Whether a simulation runs on this thread.

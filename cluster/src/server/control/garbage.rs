@@ -11,6 +11,7 @@ use crate::api::command::PartitionCommand;
 use crate::api::garbage::GarbageAck;
 use crate::api::{MetadataClient as _, Result};
 use crate::client::in_process;
+use crate::env;
 use crate::partition;
 use crate::server::{MetadataService, read};
 
@@ -61,7 +62,7 @@ impl MetadataService {
         let mut after: Option<VolumeId> = None;
         loop {
             let (volumes, last) = group.with_rows(|rows| {
-                partition::read::old_garbage(rows, partition, after, age, PAGE)
+                partition::read::old_garbage(rows, partition, after, age, env::page(PAGE))
                     .map_err(read::failed)
             })?;
             let volumes = match volumes.is_empty() {

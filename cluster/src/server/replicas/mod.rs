@@ -209,7 +209,10 @@ impl MetadataService {
             };
             match self.0.groups.leave(*group, still_left).await {
                 Ok(true) => {}
-                Ok(false) => continue,
+                Ok(false) => {
+                    tracing::trace!(target: "guard", "a replica not proven left over is kept");
+                    continue;
+                }
                 Err(error) => {
                     tracing::error!(%group, %error, "failed to delete a removed replica");
                     continue;

@@ -355,6 +355,7 @@ impl BlockReader {
         }
         let crc = block.split_off(len);
         if crc[..] != format::block_crc(&self.name, index, &block) {
+            tracing::trace!(target: "guard", "a block of a tier chunk fails its checksum");
             let text = format!("block {index} in {} does not match its checksum", object());
             return Err(TierError::Damaged(text));
         }

@@ -199,6 +199,7 @@ impl Transition<'_> {
         let mut source = path.read(at.clone(), content, range).await?;
         let (new, _) = (relocation.write(&mut source, len, None).await).map_err(failed)?;
         if (new.len, new.crc64) != (len, old.blob.crc64) {
+            tracing::trace!(target: "guard", "a re-encoded blob fails its checksum");
             let text = format!("blob {} does not match its checksum", old.blob.id);
             return Err(JobError::Failed(text));
         }

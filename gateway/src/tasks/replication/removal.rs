@@ -51,6 +51,7 @@ impl Delivery<'_> {
     ) -> Result<(), JobError> {
         let rule = (self.rules).find(&self.remote.name, self.local.key, &Tags::new());
         if !rule.is_some_and(|rule| rule.permanent_deletes) {
+            tracing::trace!(target: "guard", "a replicated version is kept without a rule");
             self.local.task.skip(super::delivery::NO_RULE);
             return Ok(());
         }
@@ -92,6 +93,7 @@ impl Delivery<'_> {
         let has_same_data = top.etag.as_ref() == Some(&deleted.version.etag);
         let is_raced = !deleted.is_named && has_same_data && deleted.follows(top);
         if !is_raced && !deleted.covers(&current) {
+            tracing::trace!(target: "guard", "a later write at a destination is kept");
             return Err(JobError::Failed(SUPERSEDED.to_owned()));
         }
         self.check_rival(&current)?;

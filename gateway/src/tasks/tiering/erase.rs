@@ -131,6 +131,7 @@ impl<'a> MarkedPack<'a> {
     ) -> Result<bool, JobError> {
         let mut members = table.iter().flat_map(|table| table.slots.keys());
         if !members.all(|slot| self.deleted.contains(slot)) {
+            tracing::trace!(target: "guard", "a pack with live members is kept");
             return Ok(false);
         }
         let (name, objects) = (self.name, self.objects().await?);

@@ -65,6 +65,7 @@ async fn drain_owned<F: Future<Output = Result<(), JobError>> + Send>(
             if Bug::RehearsalDeletes.is_on() {
                 return Err(JobError::Retry("the tier has another owner".to_owned()));
             }
+            tracing::trace!(target: "guard", "a tier with another owner is left alone");
             task.skip("discarded, because this cluster does not own the tier");
             Ok(())
         }
@@ -87,6 +88,7 @@ impl Manifests {
                 if outlives_release(store, self.0, &name, confirmed) => {}
             Item::Released { name, confirmed } => {
                 if is_locked_on_tier(task, self.0, &entry, &name).await? {
+                    tracing::trace!(target: "guard", "a copy locked on its tier is kept");
                     task.skip(LOCKED_ON_TIER);
                     return Ok(());
                 }
@@ -154,6 +156,7 @@ impl Handler for Garbage {
             }
             let is_kept = outlives_release(task.store(), self.0, &name, confirmed);
             if !is_garbage || is_kept {
+                tracing::trace!(target: "guard", "a released copy not proven garbage is kept");
                 if let Some((pack, _)) = pack::member(&name).filter(|_| !is_kept) {
                     // An earlier attempt may have failed after it had deleted this tombstone.
                     delete_pack_if_empty(task, self.0, pack).await?;

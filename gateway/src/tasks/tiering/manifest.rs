@@ -272,6 +272,7 @@ pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
     };
     let (crc, body) = split().ok_or("is corrupt, or was written by a newer release")?;
     if format!("{:016x}", crc64(&[body])).as_bytes() != crc {
+        tracing::trace!(target: "guard", "a tier manifest fails its checksum");
         return Err("does not match its checksum".to_owned());
     }
     serde_json::from_slice(body).map_err(|error| format!("cannot be parsed: {error}"))

@@ -71,6 +71,7 @@ impl Pass<'_> {
         let age_ms = self.began_ms.saturating_sub(copy.modified_ms);
         let is_old = keep_ms.is_some_and(|keep_ms| age_ms >= keep_ms);
         if !copy.is_complete() && !is_old {
+            tracing::trace!(target: "guard", "an audit keeps a recent incomplete copy");
             return Ok(Verdict::Passed);
         }
         let subject = match self.identify(&copy).await {
@@ -167,6 +168,7 @@ impl Pass<'_> {
             return Ok(Verdict::Passed);
         }
         if !is_ours(store, self.job.tier, &copy.name) {
+            tracing::trace!(target: "guard", "an audit keeps an inherited copy");
             if self.was_overwritten(copy, subject).await? {
                 let reason = "kept an inherited copy whose key was overwritten";
                 return Ok(Verdict::Skipped(reason));

@@ -293,6 +293,7 @@ impl DriveJournal {
     async fn remove(&self, mut files: Vec<std::path::PathBuf>) -> Result<()> {
         let view = self.worker.view();
         if view.keeps_unnamed() {
+            tracing::trace!(target: "guard", "older move journals are kept after a restore");
             let own = view.incarnation;
             files.retain(|file| Journal::incarnation_of(file).is_none_or(|writer| writer == own));
         }

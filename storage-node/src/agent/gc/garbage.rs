@@ -6,6 +6,7 @@ use std::sync::Arc;
 use enfilade_core::api::garbage::{GarbageAck, GarbageEntry, GarbageQuery};
 use enfilade_core::api::level::Level;
 use enfilade_core::api::pending::{DueGarbage, DueVolumes};
+use enfilade_core::env;
 use enfilade_placement::{BlobId, PartitionId, Volume, VolumeId, VolumeState};
 use futures::stream::{self, StreamExt};
 
@@ -113,7 +114,7 @@ async fn collect_page(
     let query = GarbageQuery {
         partition,
         shards: shards.to_vec(),
-        limit: PAGE,
+        limit: env::page(PAGE),
         spare,
     };
     let entries = match context.metadata.garbage(query).await {
@@ -145,7 +146,7 @@ async fn collect_page(
     match context.metadata.ack_garbage(partition, acks).await {
         Ok(()) => {
             context.node.host().metrics.garbage.inc_by(dropped as u64);
-            dropped == asked && asked >= PAGE as usize
+            dropped == asked && asked >= env::page(PAGE) as usize
         }
         Err(error) => {
             tracing::debug!(%partition, %error, "failed to acknowledge garbage");

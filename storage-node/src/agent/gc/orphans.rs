@@ -110,6 +110,7 @@ async fn full_kinds(context: &Context, documents: &DocumentCache) -> BTreeSet<Vo
 /// all blobs that are older than the orphan age.
 async fn condemn_all(context: &Context, shortage: Option<&Shortage>) {
     if context.keeps_unnamed() {
+        tracing::trace!(target: "guard", "orphans are kept after a restore");
         return;
     }
     for drive in context.drives() {
@@ -211,9 +212,12 @@ async fn judge(
     };
     match context.metadata.write(request).await {
         // A later round or garbage collection drops it (PROTOCOLS 20).
-        Ok(Ok(KeyReply::Condemned)) if is_read => {}
+        Ok(Ok(KeyReply::Condemned)) if is_read => {
+            tracing::trace!(target: "guard", "an orphan that a read needs is kept");
+        }
         Ok(Ok(KeyReply::Condemned)) => {
             if let Err(error) = context.moves_recorded(Some(&owner.at)).await {
+                tracing::trace!(target: "guard", "an orphan is kept for the move journal");
                 tracing::debug!(%error, %blob, "failed to wait for the move journal");
                 return Ok(false);
             }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use enfilade_core::api::key::RowPrefix;
 use enfilade_core::api::record::{Blob, Place};
+use enfilade_core::env;
 use enfilade_placement::{BlobId, Volume};
 use futures::stream::{self, StreamExt, TryStreamExt};
 
@@ -44,7 +45,7 @@ pub(super) async fn look_through(
     let mut after = None;
     loop {
         let _step = context.node.host().share.turn().await;
-        let (blobs, more) = engine.inventory(key, after, PAGE).await?;
+        let (blobs, more) = engine.inventory(key, after, env::page(PAGE)).await?;
         after = blobs.last().map(|held| held.blob);
         let owned = |held: &InventoryBlob| Some((held.owner.as_ref()?.at.clone(), held.blob));
         let owners = Vec::from_iter(blobs.iter().filter_map(owned));
@@ -135,7 +136,10 @@ async fn one(
             })
         }
         // The blob may be newer than the backup that the cluster was restored from.
-        None if context.keeps_unnamed() => Ok(ReferenceStatus::Fine),
+        None if context.keeps_unnamed() => {
+            tracing::trace!(target: "guard", "an unreferenced blob is kept after a restore");
+            Ok(ReferenceStatus::Fine)
+        }
         None if held.committed => Ok(ReferenceStatus::Dead(held.blob, owner.at.row_prefix())),
         None => Ok(ReferenceStatus::Fine),
     }

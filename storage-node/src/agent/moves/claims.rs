@@ -137,6 +137,7 @@ pub(in crate::agent) async fn drop_left(
     // Keep this spare copy until the new shard has passed its reference check.
     let view = context.view();
     if view.moves.intent(key.volume, key.member).is_some() {
+        tracing::trace!(target: "guard", "a moved shard is kept until its move ends");
         return;
     }
     let Ok(volumes) = context.metadata.volumes(&[volume.id]).await else {
@@ -153,7 +154,10 @@ pub(in crate::agent) async fn drop_left(
     }
     match need(context, engine, key, &volume).await {
         Ok(Need::None) => {}
-        Ok(Need::Keep) => return,
+        Ok(Need::Keep) => {
+            tracing::trace!(target: "guard", "a moved shard that is still needed is kept");
+            return;
+        }
         Ok(Need::Member) => return take_back(context, engine, key, &volume).await,
         Err(error) => {
             let drive = engine.id();

@@ -1,6 +1,7 @@
 //! Copies a shard from its current drive.
 
 use bytes::Bytes;
+use enfilade_core::env;
 use futures::stream::{self, StreamExt, TryStreamExt};
 
 use crate::agent::repair::{LocalInventory, RepairError, ShardRepair};
@@ -22,8 +23,8 @@ pub(super) async fn copy(
 ) -> Result<(), RepairError> {
     let mut after = None;
     loop {
-        let page = original.blobs(after, PAGE).await?;
-        let here = &patient.here_after(after, PAGE as usize).await?;
+        let page = original.blobs(after, env::page(PAGE)).await?;
+        let here = &patient.here_after(after, env::page(PAGE) as usize).await?;
         after = page.blobs.last().map(|held| held.blob);
         let copy = |held| copy_blob(rebuild, patient, original, here, held);
         let copies = stream::iter(page.blobs).map(copy);

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use enfilade_core::env;
 use enfilade_placement::{BlobId, Volume};
 
 use crate::agent::Context;
@@ -33,8 +34,10 @@ pub(super) async fn is_superseded(
     let mut after = None;
     loop {
         let _step = context.node.host().share.turn().await;
-        let (here, more) = engine.inventory(key, after, PAGE as usize).await?;
-        let page = member.blobs(after, PAGE).await?;
+        let (here, more) = engine
+            .inventory(key, after, env::page(PAGE) as usize)
+            .await?;
+        let page = member.blobs(after, env::page(PAGE)).await?;
         let ends = [
             here.last().filter(|_| more),
             page.blobs.last().filter(|_| page.more),

@@ -130,7 +130,7 @@ async fn compare(context: &Context, drives: &mut BTreeMap<DriveId, DriveCheck>) 
     }
     let mut after = None;
     loop {
-        let page = match context.metadata.all_volumes(after, PAGE).await {
+        let page = match context.metadata.all_volumes(after, env::page(PAGE)).await {
             Ok(page) => page,
             Err(error) => {
                 tracing::debug!(%error, "failed to list volumes");

@@ -133,6 +133,9 @@ impl PlannedRead {
         let whole = fragment.len == self.len && bytes.len() == self.count;
         let deferred = self.verifier == Verifier::Receiver;
         let holds = whole && (deferred || verify_blocks(seed, first, &bytes, &checksums).is_ok());
+        if whole && !holds {
+            tracing::trace!(target: "guard", "a fragment read fails its checksum");
+        }
         holds.then_some(Blocks {
             first,
             bytes,

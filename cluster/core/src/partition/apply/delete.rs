@@ -88,6 +88,7 @@ pub(super) fn version(
         return Ok(Ok(KeyReply::Deleted { marker, existed }));
     };
     if locked(&record, at_ms, bypass_governance) {
+        tracing::trace!(target: "guard", "a locked version is kept");
         return Ok(Err(Refusal::Locked));
     }
     let newest = current || (absent && rows.is_newest(record.stamp)?);

@@ -22,6 +22,7 @@ pub(super) fn apply(
 ) -> Result<Outcome, RowsError> {
     let record = content::version(rows.txn, &rows.row, stamp)?;
     let Some(record) = record.filter(|record| record.revision() == revision) else {
+        tracing::trace!(target: "guard", "a changed version is not expired");
         return Ok(Err(Refusal::StaleVersion));
     };
     if !is_at(rows, &record, position)? {
@@ -34,6 +35,7 @@ pub(super) fn apply(
     };
     let mut affected = replaced.iter().chain([&record]);
     if affected.any(|record| record.residency().awaits_replication()) {
+        tracing::trace!(target: "guard", "an unreplicated version is not expired");
         return Ok(Err(Refusal::ReplicationPending));
     }
     let always = Conditions::default();

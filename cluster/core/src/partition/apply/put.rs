@@ -67,6 +67,7 @@ pub(super) fn make_room(
     match latest {
         Some(latest) if replaces && latest.null_version => {
             if locked(latest, at_ms, false) {
+                tracing::trace!(target: "guard", "a locked version is not overwritten");
                 return Ok(Err(Refusal::Locked));
             }
             rows.remove_latest(latest)?;

@@ -86,6 +86,7 @@ pub(super) fn drop_copy(
     if (other.is_none() && !record.is_local())
         || (required && residency.verified_on(remote).is_none())
     {
+        tracing::trace!(target: "guard", "a last or required copy is kept");
         return Err(Refusal::LastCopy);
     }
     let remains = |copy: &RemoteCopy| copy.remote == remote && copy.state.is_confirmed();
@@ -123,6 +124,7 @@ pub(super) fn drop_local(
 ) -> Result<Result<Content, Refusal>, RowsError> {
     let mut needed = keep.iter().chain([&class]);
     if needed.any(|remote| residency.verified_on(*remote).is_none()) {
+        tracing::trace!(target: "guard", "local data without verified copies is kept");
         return Ok(Err(Refusal::LastCopy));
     }
     rows.remove_content(old)?;
@@ -176,6 +178,7 @@ pub(super) fn relocate(
     };
     let is_hollow = added.is_empty() || added.iter().any(|blob| blob.len == 0);
     if is_hollow || !crcs_agree(&blobs[first..last], &added) {
+        tracing::trace!(target: "guard", "blobs are kept if their replacements differ");
         return Ok(Err(Refusal::InvalidExtension));
     }
     let released: Vec<Blob> = blobs.splice(first..last, added).collect();

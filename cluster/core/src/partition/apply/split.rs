@@ -10,6 +10,7 @@ use enfilade_placement::{BucketId, IntentId, PartitionId};
 
 use crate::api::command::KeyReply;
 use crate::api::key::RowPrefix;
+use crate::env;
 use crate::partition::keys::{Kind, Side};
 use crate::partition::state::{
     self, Clock, CompletedUpload, CondemnedBlob, Division, Range, RetainedVersion, StoredResult,
@@ -59,7 +60,7 @@ pub(in crate::partition) fn copy(
     let Some(mut division) = division.filter(|one| one.split == split && !one.whole) else {
         return Ok(());
     };
-    let mut left = COPIED_MAX;
+    let mut left = env::page(COPIED_MAX);
     for kind in Division::KINDS {
         for (key, value) in rows_after(txn, side, kind, &division, left)? {
             let until = match kind {

@@ -387,6 +387,7 @@ pub fn unread_garbage(
             let garbage: Garbage = typed::decode(Table::Side, key, value)?;
             let waits = garbage.since.0.saturating_add(grace_ms) > now.0;
             let Some((_, sequence)) = Side::garbage_id(key).filter(|_| !waits) else {
+                tracing::trace!(target: "guard", "garbage is kept during its grace period");
                 return Ok(typed::go_on_while(false));
             };
             if garbage.pending & bit(member) != 0 && !is_needed(&garbage) {

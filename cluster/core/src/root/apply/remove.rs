@@ -26,6 +26,7 @@ pub(super) fn apply(state: &mut State<'_, '_>, subject: Subject) -> Result<RootR
         }
     };
     if let Some(reason) = held(state, subject, &drives)? {
+        tracing::trace!(target: "guard", "a drive or enclosure in use is not removed");
         return Err(RootRefusal::Unfit(reason).into());
     }
     for drive in drives {

@@ -46,6 +46,7 @@ pub(super) fn apply(
     let has_said = |index: usize| said.members.iter().any(|one| usize::from(*one) == index);
     let all = volume.present().all(|(index, _)| has_said(index));
     if !all || lacks_something(state, &volume)? {
+        tracing::trace!(target: "guard", "a volume not proven empty is kept");
         state.set(key, &said)?;
         return Ok(RootReply::Volume(volume));
     }
