@@ -44,11 +44,10 @@ impl Census {
         self.0.lock().entry(shard).or_default();
     }
 
-    /// What the shard lacks; `None` if no census was requested since its latest damage.
+    /// The stripes that the shard lacks; `None` if no census was requested since its latest damage.
     ///
     /// # Errors
-    /// While one is awaited. A member that has had its own would vouch for this shard otherwise,
-    /// although it lacks the same blobs.
+    /// While one is awaited.
     pub(super) fn result(&self, shard: Shard, damage: Damage) -> Result<Option<Runs>, RepairError> {
         let mut shards = self.0.lock();
         match shards.get(&shard) {

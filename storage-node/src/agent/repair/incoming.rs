@@ -60,10 +60,12 @@ impl ShardRepair {
                 return Err(lost);
             }
         }
-        if let Some(unsure) = walk.unsure {
-            if walk.may_learn || original.is_some() {
-                return Err(unsure);
-            }
+        let is_unsure = match walk.unsure {
+            Some(unsure) if walk.may_learn || original.is_some() => return Err(unsure),
+            Some(_) => true,
+            None => walk.has_unnamed && original.is_none(),
+        };
+        if is_unsure {
             // The shard must not vouch for others until the records have shown what it lacks.
             let (engine, key) = (&self.target.engine, self.target.key);
             engine.distrust(key, self.target.epoch).await?;

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use enfilade_core::api::record::Blob;
 use enfilade_core::api::root::{LedgerRange, RootCommand};
+use enfilade_core::env;
 use enfilade_placement::BlobId;
 use futures::stream::{self, StreamExt};
 
@@ -13,7 +14,7 @@ use crate::agent::verify::faults;
 use crate::api::Owner;
 use crate::api::read::InventoryBlob;
 use crate::engine::TrafficClass;
-use crate::rebuild::{BLOBS_AT_ONCE, Rebuild, RebuildError, Target, given_up};
+use crate::rebuild::{BLOBS_AT_ONCE, OwnerLookup, Rebuild, RebuildError, Target, given_up};
 
 /// Blobs per page of a remote inventory, and of the local one. The local page is larger because it
 /// must cover the union of the remote pages.
@@ -52,6 +53,8 @@ pub(super) struct Walk {
     pub(super) had_too_few: bool,
     /// Whether a member that is silent or in doubt may tell more later.
     pub(super) may_learn: bool,
+    /// Whether another member lacks a blob that no inventory names. This shard may lack it too.
+    pub(super) has_unnamed: bool,
 }
 
 impl Walk {
@@ -121,6 +124,10 @@ impl ShardRepair {
             }
             return Err(unsure);
         }
+        if walk.has_unnamed && !is_sure {
+            context.census.request(shard);
+            return Err(RepairError::CensusRuns);
+        }
         let mut waiting = self.still(context, walk.waits).await?;
         waiting.extend(walk.lacks.ranges());
         if waiting.len() > WAITING_MAX {
@@ -164,7 +171,7 @@ impl ShardRepair {
             if self.target.pace == Some(TrafficClass::Moves) {
                 drop(rebuild.host.share.turn().await);
             }
-            let heard = self.sources.hear(after, PAGE).await;
+            let heard = self.sources.hear(after, env::page(PAGE)).await;
             walk.had_too_few |= heard.knows.len() < profile.k();
             walk.may_learn |= !heard.is_final(profile, &given_up);
             if !heard.names_all(profile, member) {
@@ -183,7 +190,7 @@ impl ShardRepair {
             for (blob, runs) in std::mem::replace(&mut listed, rest) {
                 stripes.entry(blob).or_default().extend(runs);
             }
-            let here = &self.here_after(after, HERE).await?;
+            let here = &self.here_after(after, env::page(HERE)).await?;
             let known = &records_of_absent(context, here, &owners).await?;
             let repairs = stripes.into_iter().map(|(blob, runs)| async move {
                 let lacking = self.lacking(here, blob, runs).await?;
@@ -204,7 +211,35 @@ impl ShardRepair {
                 None => break,
             }
         }
-        walk.left.take().map_or(Ok(walk), Err)
+        if let Some(error) = walk.left.take() {
+            return Err(error);
+        }
+        walk.has_unnamed = self.has_unnamed(context, &walk).await?;
+        Ok(walk)
+    }
+
+    /// A member counts as complete once the ledger lists its losses one by one, although its
+    /// inventory lacks them. The ledger is read after the inventories, to include all such losses.
+    async fn has_unnamed(&self, context: &Context, walk: &Walk) -> Result<bool, RepairError> {
+        let mut others = BTreeSet::new();
+        for row in faults::rows_of(context, &BTreeSet::from([self.volume.id])).await? {
+            if let LedgerRange::Stripes { blob, .. } = row.what
+                && row.member != self.target.key.member
+            {
+                others.insert(blob);
+            }
+        }
+        for (blob, ..) in walk.waits.list.iter().chain(&walk.lacks.list) {
+            others.remove(blob);
+        }
+        for blob in others {
+            if self.here(blob).await?.is_none()
+                && !matches!(self.sources.owner(blob).await, OwnerLookup::Owner(_))
+            {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// Marks copied fragments for rebuilding because they may be silently corrupt (PROTOCOLS 18).

@@ -4,7 +4,7 @@ use enfilade_core::api::command::{Conditions, KeyOp};
 use enfilade_core::api::moves::Reason;
 use enfilade_core::api::record::Layout;
 use enfilade_core::api::root::{LedgerRange, RootCommand};
-use enfilade_core::testing::until;
+use enfilade_core::testing::{check, until};
 
 use super::moves::{
     SPARE, assert_whole, begin, engine_of, lose, now, seal_and_add, sealed, until_moved,
@@ -167,12 +167,42 @@ async fn a_damaged_log_beside_m_lost_members_stops_no_rebuild_and_its_loss_is_li
     assert_whole(&ward, 0, &written[1..]).await;
     let listed = [0, 3].map(|member| ward.row(member, LedgerRange::stripes(lost, 0..=0)));
     until("only the lost blob is listed", || async {
-        ward.ledger().await == listed
+        check(ward.ledger().await, |rows| *rows == listed)
     })
     .await;
     delete(&ward, lost).await;
     ward.until_clear().await;
     ward.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_whose_loss_is_listed_does_not_hide_the_same_loss_of_another() {
+    for is_rebuilt in [false, true] {
+        let ward = Ward::new().await;
+        let (blob, _) = ward.write(100, 4096, Layout::Shortened).await;
+        ward.commit(&blob).await;
+        let mut ward = seal_and_add(ward).await;
+        for member in [0, 2, 3] {
+            let (engine, key) = (ward.engine(member), ward.key(member));
+            engine.delete(key, blob.id, Vec::new()).await.unwrap();
+        }
+        let lacks = |member| ward.row(member, LedgerRange::stripes(blob.id, 0..=0));
+        let listed = [0, 2, 3].map(lacks);
+        let known = RootCommand::ReportFaults(listed[..2].to_vec());
+        root(&ward.metadata, known).await;
+        if is_rebuilt {
+            lose(&mut ward, 4).await;
+            begin(&ward, 3, Reason::Repair).await;
+        } else {
+            let (engine, key) = (ward.engine(3), ward.key(3));
+            engine.distrust(key, ward.volume.epoch).await.unwrap();
+        }
+        until("all three losses are listed", || async {
+            check(ward.ledger().await, |rows| *rows == listed)
+        })
+        .await;
+        ward.stop().await;
+    }
 }
 
 #[tokio::test(start_paused = true)]
