@@ -13,6 +13,9 @@ use crate::partition::GARBAGE_GRACE_MS;
 pub struct Settings {
     /// The metadata folder.
     pub dir: PathBuf,
+    /// The folders of backups on the process's drives. The store must not be older than the changes
+    /// that are saved there (PROTOCOLS 9).
+    pub backups: Vec<PathBuf>,
     /// RocksDB settings.
     pub storage: StorageSettings,
     /// Raft settings.
@@ -135,6 +138,7 @@ impl Default for Settings {
     fn default() -> Self {
         Self {
             dir: PathBuf::from("meta"),
+            backups: Vec::new(),
             storage: StorageSettings::default(),
             raft: RaftSettings::default(),
             keeper: KeeperSettings::default(),

@@ -103,6 +103,10 @@ impl Admin {
                 status
             }
         };
+        if let Some(fault) = self.replica_fault.get().and_then(|fault| fault()) {
+            status.healthy = false;
+            status.reasons.insert(0, fault);
+        }
         if let Ok(facts) = &facts
             && status.volumes.partly_unreadable > 0
         {

@@ -10,7 +10,7 @@ mod scheduler;
 mod writer;
 
 pub(crate) use self::catalog::{
-    drive_folders, list, newest_changes, shelved_drives, with_restore_steps,
+    drive_folders, list, newest_changes, shelved_drives, stores_of, with_restore_steps,
 };
 pub(crate) use self::changes::{Loader, start_loader};
 pub(crate) use self::scheduler::{Replicas, Scheduler};

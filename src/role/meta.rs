@@ -77,6 +77,14 @@ impl Meta {
         &self.service
     }
 
+    /// Lets `status` report a replica that is older than its saved changes.
+    pub(crate) fn report_to(&self, admin: &routes::Admin) {
+        let service = self.service.clone();
+        let _ = admin
+            .replica_fault
+            .set(Box::new(move || service.set_back()));
+    }
+
     /// An in-process client of these replicas.
     pub(crate) fn client(&self) -> Arc<dyn MetadataClient> {
         in_process::shared(Box::new(self.service.clone()))

@@ -93,7 +93,8 @@ pub(crate) async fn run(args: NodeArgs) -> Result<()> {
     );
     let explain = |error: anyhow::Error| {
         let cause = error.downcast_ref::<StartError>();
-        match cause.is_some_and(StartError::is_corruption) && !args.supervised {
+        let needs_restore = cause.is_some_and(|cause| cause.is_corruption() || cause.is_set_back());
+        match needs_restore && !args.supervised {
             true => {
                 backups::with_restore_steps(error, &drives, cluster, ("--config", &args.config))
             }
@@ -265,9 +266,9 @@ impl Process {
         let _ = admin.metadata.set(Arc::clone(&metadata));
         let custodian = Custodian::open(&admin, &env, Some(config.folder.clone())).await?;
         if let Some(meta) = &meta {
-            let _ = admin
-                .birth
-                .set(Arc::new(Bootstrapper::new(meta.service(), &identity)));
+            meta.report_to(&admin);
+            let birth = Bootstrapper::new(meta.service(), &identity);
+            let _ = admin.birth.set(Arc::new(birth));
         }
         let admin_server =
             admin_socket.map(|socket| AdminServer::start(socket, Arc::clone(&admin)));
@@ -642,6 +643,7 @@ async fn start_meta(
     let (peers, socket) = (Arc::clone(peers), socket.take());
     let settings = Settings {
         dir: meta.folder.clone(),
+        backups: backups::stores_of(&backups::drive_folders(config)),
         ..limits.meta.clone()
     };
     let started = Meta::start(settings, replica, peers, env.clone(), socket).await?;

@@ -61,6 +61,7 @@ impl OneProcess {
         setup.check_metadata()?;
         let started = start_meta(startup, &setup).await;
         let started = started.map_err(|error| setup.with_restore_steps(error))?;
+        started.report_to(&startup.admin);
         let metadata = started.client();
         // Cannot fail: this is the only `set`.
         let _ = startup.admin.metadata.set(Arc::clone(&metadata));
@@ -258,6 +259,7 @@ async fn start_meta(startup: &Startup, setup: &ClusterSetup) -> Result<Meta> {
     };
     let settings = Settings {
         dir: folder,
+        backups: backups::stores_of(&setup.description.drive_folders(&setup.layout)),
         ..startup.limits.meta.clone()
     };
     let started = Meta::start(settings, replica, peers, startup.env.clone(), None).await?;

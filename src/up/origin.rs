@@ -8,6 +8,7 @@ use std::path::Path;
 use std::time::UNIX_EPOCH;
 
 use anyhow::{Context as _, Result};
+use enfilade_cluster::server::COPIED;
 use enfilade_core::env::Env;
 use enfilade_host::files::{self, Secrecy};
 use enfilade_host::layout::Layout;
@@ -81,6 +82,20 @@ fn device(folder: &Path) -> Option<u64> {
     folder.metadata().ok().map(|metadata| metadata.dev())
 }
 
+/// Tells the metadata services that their saved changes may have been copied after their stores.
+fn mark_metadata(layout: &Layout) -> Result<()> {
+    for enclosure in std::fs::read_dir(layout.enclosures())?.flatten() {
+        let id = enclosure
+            .file_name()
+            .to_str()
+            .and_then(|id| id.parse().ok());
+        if let Some(meta) = id.map(|id| layout.meta(id)).filter(|meta| meta.exists()) {
+            files::replace(&meta.join(COPIED), b"", Secrecy::Public)?;
+        }
+    }
+    Ok(())
+}
+
 /// Records the folder's place, and returns its id if it is a copy. The caller holds the folder's
 /// lock, and has not replaced `run.json` yet.
 ///
@@ -98,6 +113,7 @@ pub(super) fn record(layout: &Layout, env: &Env) -> Result<Option<String>> {
     };
     if is_copy {
         tracing::warn!("the data folder is a copy; its tiers are read-only until it claims them");
+        mark_metadata(layout)?;
     }
     let root = layout.canonical_root();
     let parent = root.as_deref().and_then(|root| Path::new(root).parent());
@@ -152,6 +168,21 @@ mod tests {
         assert!(start(&third).is_some_and(|new| Some(new) != id));
         fs::write(moved.join(FILE), "{").unwrap();
         assert!(start(&moved).is_some());
+    }
+
+    #[test]
+    fn only_the_first_start_of_a_copy_marks_its_metadata() {
+        let folder = tempfile::tempdir().unwrap();
+        let [first, second] = ["a", "b"].map(|it| folder.path().join(it));
+        let is_marked = |root: &Path| {
+            let meta = root.join("enclosures/1/meta");
+            fs::create_dir_all(&meta).unwrap();
+            start(root);
+            fs::remove_file(meta.join(COPIED)).is_ok()
+        };
+        assert!(!is_marked(&first));
+        copy(&first, &second);
+        assert!(is_marked(&second) && !is_marked(&second));
     }
 
     #[test]

@@ -19,6 +19,7 @@ pub use enfilade_core::backup::{BackupError, GroupFile, Manifest, journal, manif
 use enfilade_core::backup::{MANIFEST, file, path_of, read};
 #[doc(hidden)]
 pub use load::{SavedRoot, load};
+pub(crate) use record::saved_ends;
 #[doc(hidden)]
 pub use record::{BasePolicy, ChainDrive, Recorder, Revisions};
 pub use restore::{RestoreSummary, Restored, Target, restore};

@@ -1,7 +1,7 @@
 //! Saves the changes of a process's groups on the drives of an enclosure (PROTOCOLS 9). Everything
 //! blocks.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, DirBuilder};
 use std::io;
 use std::os::unix::fs::DirBuilderExt as _;
@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use enfilade_core::backup::changes::{Chain, Change, Frame, Kind, Place, Point};
+use enfilade_core::backup::changes::{Chain, Frame, Kind, Place, Point};
 use enfilade_placement::{DriveId, EnclosureId, PartitionId};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -27,8 +27,10 @@ use crate::raft::groups::Group;
 use crate::server::MetadataService;
 
 mod bases;
+mod continuity;
 
 pub use bases::BasePolicy;
+pub(crate) use continuity::saved_ends;
 
 /// The length at which a log continues in a new file.
 const LOG_FILE_BYTES: u64 = 64 << 20;
@@ -42,6 +44,9 @@ const IDLE_MS: u64 = 30_000;
 
 /// A round fails if the root group does not respond within this time.
 const ROOT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// A round waits this often, for this long, until an entry is durable in the local log.
+const SYNC_POLLS: (u32, Duration) = (100, Duration::from_millis(10));
 
 /// A drive that can hold chains.
 #[derive(Debug, Clone)]
@@ -97,6 +102,8 @@ pub struct Recorder {
     verified: Mutex<BTreeMap<PartitionId, (u64, Duration)>>,
     /// The drive of each damaged chain, and the index after which its log must start again.
     damaged: Mutex<BTreeMap<PartitionId, (DriveId, u64)>>,
+    /// The chains that are known not to contradict their replicas.
+    compared: Mutex<BTreeSet<(DriveId, PartitionId)>>,
     revisions: Mutex<Revisions>,
     /// Since when each chain that is not continued has been known.
     unused: Mutex<BTreeMap<PathBuf, Duration>>,
@@ -112,6 +119,7 @@ impl Recorder {
             bases: Mutex::default(),
             verified: Mutex::default(),
             damaged: Mutex::default(),
+            compared: Mutex::default(),
             revisions: Mutex::default(),
             unused: Mutex::default(),
         }
@@ -201,7 +209,12 @@ impl Recorder {
             saved: own,
         };
         let (mut failure, mut saved) = (Ok(()), BTreeMap::new());
+        let mut is_synced = true;
         for (group, place) in changed {
+            if !self.await_sync(&group, place.index) {
+                is_synced = false;
+                continue;
+            }
             let point = Point {
                 place,
                 revision,
@@ -227,7 +240,19 @@ impl Recorder {
                 base.is_some_and(|base| base <= tail.last.index)
             })
         };
-        failure.map(|()| groups.iter().all(is_whole))
+        failure.map(|()| is_synced && groups.iter().all(is_whole))
+    }
+
+    /// Waits until an entry is durable here. A chain that a crash left ahead of its replica would
+    /// look like a rollback.
+    fn await_sync(&self, group: &Group, index: u64) -> bool {
+        for _ in 0..SYNC_POLLS.0 {
+            if group.has_synced(index) {
+                return true;
+            }
+            env::block_on(self.service.pause(SYNC_POLLS.1));
+        }
+        false
     }
 
     /// Those of the last call of [`Self::save_changes`], if it has returned true.
@@ -254,11 +279,12 @@ impl Recorder {
         point: &Point,
         tail: &mut Option<Tail>,
     ) -> Result<(), BackupError> {
+        self.check_chains(drives, group, &point.place)?;
         let usable = |drive: &&ChainDrive| drive.space > 0;
         let drives = Vec::from_iter(drives.iter().filter(usable));
         let is_usable = |tail: &Tail| drives.iter().any(|drive| drive.id == tail.drive);
         let known = tail.take().filter(is_usable);
-        let known = known.or_else(|| self.resume(&drives, group, &point.place));
+        let known = known.or_else(|| self.resume(&drives, group.id));
         let is_new = known.is_none();
         let tail = tail.insert(match known {
             Some(known) => known,
@@ -301,24 +327,12 @@ impl Recorder {
         Ok(())
     }
 
-    /// The end of the longest chain that an earlier run has left. A chain that does not match the
-    /// log, because the metadata was set back, is removed.
-    fn resume(&self, drives: &[&ChainDrive], group: &Group, now: &Place) -> Option<Tail> {
+    /// The end of the longest chain that an earlier run has left.
+    fn resume(&self, drives: &[&ChainDrive], group: PartitionId) -> Option<Tail> {
         let tail = |drive: &&ChainDrive| {
-            let chain = self.chain(drive, group.id);
+            let chain = self.chain(drive, group);
+            let (last, _) = continuity::end_of(&chain)?;
             let files = chain.files();
-            let mut logs = files.iter().rev().filter(|(_, kind)| *kind != Kind::Base);
-            let last = logs.find_map(|(index, _)| last_place(&chain, *index))?;
-            let entries = group.applied_from(last.index, last.index.min(now.index));
-            let term = entries.ok()?.first().map(|(_, term, _)| *term);
-            if term.is_some_and(|term| term != last.term)
-                || (now.index < last.index && now.term > last.term)
-            {
-                let _ = fs::remove_dir_all(&chain.folder);
-                self.bases.lock().remove(&group.id);
-                self.damaged.lock().remove(&group.id);
-                return None;
-            }
             let start = files.iter().rfind(|(_, kind)| *kind == Kind::Start);
             Some(Tail {
                 drive: drive.id,
@@ -344,18 +358,6 @@ fn choose(drives: &[&ChainDrive], group: PartitionId) -> Result<DriveId, BackupE
 fn no_space(path: &Path) -> BackupError {
     let text = "no space for metadata changes: add drives or delete objects";
     BackupError::io(path)(io::Error::new(io::ErrorKind::StorageFull, text))
-}
-
-/// The last point of the log that is unbroken from an index.
-fn last_place(chain: &Chain, from: u64) -> Option<Place> {
-    let mut last = None;
-    let read = chain.read_log(from, &mut |change| {
-        if let Change::Point(point) = change {
-            last = Some(point.place);
-        }
-        Ok(true)
-    });
-    read.ok().and(last)
 }
 
 /// Whether a partition has applied only a few ticks since an entry.

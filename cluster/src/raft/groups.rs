@@ -4,6 +4,7 @@ mod election;
 mod export;
 mod lease;
 mod restart;
+mod set_back;
 mod timers;
 mod transfer;
 mod trim;
@@ -46,6 +47,7 @@ use crate::settings::RaftSettings;
 use crate::wire::Peers;
 
 use self::election::Eligibility;
+pub(crate) use self::set_back::{SavedEnd, SavedEnds, SetBack};
 use timers::IdleRounds;
 use transfer::Transfer;
 
@@ -107,6 +109,8 @@ pub struct Group {
     eligibility: Eligibility,
     /// Whether a leader has contacted it since it was opened.
     heard: AtomicBool,
+    /// Set while it is known to lack saved changes.
+    set_back: Mutex<Option<SetBack>>,
     rest: IdleRounds,
     transfer: Transfer,
     announced: Arc<Announced>,
@@ -154,6 +158,11 @@ impl Groups {
     /// # Errors
     /// When the storage fails or holds undecodable data.
     pub async fn open(parts: Parts) -> io::Result<Arc<Self>> {
+        Self::open_after(parts, &SavedEnds::default()).await
+    }
+
+    /// Like [`Self::open`], and holds back the replicas that lack saved changes.
+    pub(crate) async fn open_after(parts: Parts, saved: &SavedEnds) -> io::Result<Arc<Self>> {
         snapshot::sweep(&parts.staging)?;
         let held = parts.rows.groups()?;
         let config = config(&parts.settings)?;
@@ -170,8 +179,12 @@ impl Groups {
             opening,
             young: Mutex::default(),
         });
+        let set_back = groups.mark_set_back(saved)?;
         for group in held {
             groups.hold(group).await?;
+        }
+        for one in set_back {
+            groups.hold(one.group).await?.mark_set_back(one);
         }
         Ok(groups)
     }
@@ -315,6 +328,7 @@ impl Groups {
             rows,
             eligibility,
             heard: AtomicBool::new(false),
+            set_back: Mutex::default(),
             rest: IdleRounds::default(),
             transfer: Transfer::default(),
             announced,
@@ -459,6 +473,7 @@ impl Group {
     /// # Errors
     /// When this replica is not the leader, or the outcome is unknown.
     pub async fn propose(&self, bytes: Bytes) -> Result<Reply> {
+        self.check_not_set_back()?;
         match self.raft.client_write(Command { bytes }).await {
             Ok(written) => Ok(written.data),
             Err(RaftError::APIError(ClientWriteError::ForwardToLeader(forward))) => {
@@ -485,6 +500,7 @@ impl Group {
     /// # Errors
     /// When this replica is not the leader or cannot reach a quorum.
     pub async fn linearize(&self) -> Result<()> {
+        self.check_not_set_back()?;
         let trusted = LinearizerOption::new(Some(self.trusted_lease), false);
         let at_once = trusted.with_wait_timeout(Duration::ZERO);
         let linearizer = match self.raft.get_read_linearizer(at_once).await {

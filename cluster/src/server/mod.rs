@@ -71,7 +71,7 @@ use exports::Exports;
 use read::ReadSettings;
 use view::Views;
 
-pub use start::{Replica, StartError, Storage};
+pub use start::{COPIED, Replica, StartError, Storage};
 
 /// The metadata service of one process. Clones share the same service.
 #[derive(Clone)]
@@ -126,6 +126,12 @@ impl MetadataService {
     /// The service's clock and random source.
     pub fn env(&self) -> &Env {
         &self.0.env
+    }
+
+    /// The error of a replica of this process that is older than its saved changes, if any is.
+    pub fn set_back(&self) -> Option<String> {
+        let mut groups = self.0.groups.all().into_iter();
+        groups.find_map(|group| group.set_back())
     }
 
     /// The cluster's level, and the newest level that this process supports.

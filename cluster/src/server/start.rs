@@ -26,15 +26,20 @@ use super::splits::policy::Samples;
 use super::view::Views;
 use super::{Inner, MetadataService, control};
 use crate::api::level::LevelError;
+use crate::backup;
 use crate::device::Device;
 use crate::env::{self, Env};
 use crate::raft::database::Database;
-use crate::raft::groups::{Groups, Parts};
+use crate::raft::groups::{Groups, Parts, SavedEnds, SetBack};
 use crate::raft::integrity::is_corruption;
 use crate::raft::store::{LogStore, StateStore};
 use crate::settings::{Settings, SettingsError};
 use crate::wire::Peers;
 use crate::workers::Supervisor;
+
+/// The file that marks a metadata folder as a copy, until its first start.
+#[doc(hidden)]
+pub const COPIED: &str = "copied";
 
 /// The identity of a process among the metadata replicas.
 #[derive(Debug, Clone)]
@@ -79,6 +84,15 @@ impl StartError {
     /// Whether the metadata store is corrupt, and no other replicas could rebuild it.
     pub fn is_corruption(&self) -> bool {
         matches!(self, Self::Storage { source, .. } if is_corruption(source))
+    }
+
+    /// Whether the store is older than its saved changes, and has no other replicas to catch up
+    /// from.
+    pub fn is_set_back(&self) -> bool {
+        let Self::Storage { source, .. } = self else {
+            return false;
+        };
+        source.get_ref().is_some_and(|cause| cause.is::<SetBack>())
     }
 }
 
@@ -200,7 +214,15 @@ impl MetadataService {
             settings: settings.raft.clone(),
             env: env.clone(),
         };
-        let groups = Groups::open(parts).await.map_err(failed)?;
+        let copied = settings.dir.join(COPIED);
+        let saved = SavedEnds {
+            ends: backup::saved_ends(&settings.backups, peers.identity(), &env).await,
+            are_copies: copied.exists(),
+        };
+        let groups = Groups::open_after(parts, &saved).await.map_err(failed)?;
+        if saved.are_copies {
+            std::fs::remove_file(copied).map_err(failed)?;
+        }
         let rocks = storage.rocks.as_ref();
         let proposals = AdmissionLimit::new("bytes of commands", settings.raft.proposals);
         let room = AdmissionLimit::new("calls", settings.calls_max);

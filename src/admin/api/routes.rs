@@ -68,6 +68,8 @@ pub struct Admin {
     pub enclosures: OnceLock<Arc<dyn Enclosures>>,
     /// Set if this process can bootstrap a cluster.
     pub birth: OnceLock<Arc<dyn Bootstrapper>>,
+    /// The fault of this process's metadata replicas, which may leave no leader to report it.
+    pub replica_fault: OnceLock<Box<dyn Fn() -> Option<String> + Send + Sync>>,
     /// The listen address of this process's gateway.
     pub s3: OnceLock<std::net::SocketAddr>,
     /// This process's gateway, while it serves.
@@ -160,6 +162,7 @@ impl Admin {
             nodes: OnceLock::new(),
             enclosures: OnceLock::new(),
             birth: OnceLock::new(),
+            replica_fault: OnceLock::new(),
             s3: OnceLock::new(),
             gateway: OnceLock::new(),
             remotes: OnceLock::new(),

@@ -13,6 +13,7 @@ use anyhow::{Context as _, Result, anyhow};
 pub(super) use enfilade_admin::backups::newest::PARTIAL;
 use enfilade_admin::status::duration;
 use enfilade_cluster::backup::{self, BackupError, Manifest, SavedRoot};
+use enfilade_cluster::server::StartError;
 use enfilade_core::env::Env;
 use enfilade_host::settings::NodeConfig;
 use enfilade_host::shell;
@@ -70,7 +71,7 @@ pub(super) fn in_stores(stores: &[PathBuf], cluster: ClusterId) -> Vec<Backup> {
 
 /// The backups of a cluster on some drives, newest first. The drives need not be served.
 pub(crate) fn list(drives: &[PathBuf], cluster: ClusterId) -> Vec<Backup> {
-    let stores: Vec<PathBuf> = drives.iter().map(|drive| drive.join(BACKUPS)).collect();
+    let stores = stores_of(drives);
     in_stores(&stores, cluster)
 }
 
@@ -81,7 +82,7 @@ pub(crate) fn newest_changes(
     (folder, drives): (Option<&Path>, &[PathBuf]),
     until_ms: u64,
 ) -> Result<Option<SavedRoot>> {
-    let stores: Vec<PathBuf> = drives.iter().map(|drive| drive.join(BACKUPS)).collect();
+    let stores = stores_of(drives);
     Ok(SavedRoot::newest(cluster, (folder, &stores), until_ms)?)
 }
 
@@ -103,6 +104,11 @@ pub(crate) fn drive_folders(config: &NodeConfig) -> Vec<PathBuf> {
     folders.sort();
     folders.dedup();
     folders
+}
+
+/// The folders in which these drives keep backups.
+pub(crate) fn stores_of(drives: &[PathBuf]) -> Vec<PathBuf> {
+    drives.iter().map(|drive| drive.join(BACKUPS)).collect()
 }
 
 /// The size of all files below a folder.
@@ -182,6 +188,15 @@ pub(crate) fn with_restore_steps(
     cluster: ClusterId,
     (flag, target): (&str, &Path),
 ) -> anyhow::Error {
+    const FINISH: &str = "Then start the cluster, check `enfilade meta restore status`, and run \
+                          `enfilade meta restore finish`.";
+    let target = shell::quote(target);
+    if error.downcast_ref().is_some_and(StartError::is_set_back) {
+        return anyhow!(
+            "{error:#}:\n  enfilade meta restore --latest {flag} {target} --replace {cluster}\n\
+             {FINISH}"
+        );
+    }
     let mut backups = list(drives, cluster).into_iter();
     let (found, folder) = match backups.find(|one| backup::verify(&one.folder).is_ok()) {
         Some(newest) => {
@@ -194,7 +209,6 @@ pub(crate) fn with_restore_steps(
             "BACKUP".to_owned(),
         ),
     };
-    let target = shell::quote(target);
     let changes = newest_changes(cluster, (None, drives), u64::MAX)
         .ok()
         .flatten();
@@ -210,8 +224,7 @@ pub(crate) fn with_restore_steps(
          from their buckets.\n\
          {found}\n  \
          enfilade meta restore {folder} {flag} {target} --replace {cluster}\n\
-         {changes}Then start the cluster, check `enfilade meta restore status`, and run \
-         `enfilade meta restore finish`."
+         {changes}{FINISH}"
     )
 }
 

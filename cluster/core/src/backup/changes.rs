@@ -236,9 +236,21 @@ impl Chain {
             Ok(bytes) => salvage(&bytes, prefix).find_map(admitted),
             Err(_) => frames(&self.path(file)).filter_map(admitted).last(),
         });
-        let copies = (0..COPY_SLOTS).flat_map(|slot| frames(&self.copy_path(slot)));
-        let points = copies.filter_map(admitted).chain(logged);
+        let points = self.copies().filter_map(admitted).chain(logged);
         points.max_by_key(|point| (point.place.index, point.revision, point.saved_ms))
+    }
+
+    /// The newest place that a copy of a point has. Unlike the logs, the copies are small.
+    pub fn last_copy(&self) -> Option<Place> {
+        let places = self.copies().filter_map(|frame| match frame {
+            Frame::Point(point) => Some(point.place),
+            _ => None,
+        });
+        places.max_by_key(|place| place.index)
+    }
+
+    fn copies(&self) -> impl Iterator<Item = Frame> {
+        (0..COPY_SLOTS).flat_map(|slot| frames(&self.copy_path(slot)))
     }
 
     /// Cuts a log off after its last point, so that it can be continued. Returns the number and the

@@ -9,7 +9,8 @@ use std::time::Duration;
 use enfilade_core::backup::changes::{Chain, Frame, Kind, Place};
 use enfilade_placement::PartitionId;
 
-use super::{ChainDrive, Recorder, Tail, last_place, no_space};
+use super::continuity::end_after;
+use super::{ChainDrive, Recorder, Tail, no_space};
 use crate::api::root::RootView;
 use crate::backup::BackupError;
 use crate::backup::file::Writer;
@@ -88,9 +89,11 @@ impl Recorder {
             let tail = tails.get(&group.id);
             tail.is_some_and(|tail| self.base_of(group.id, tail).is_some())
         };
-        if self.service.groups().all().iter().all(is_based) || drives.iter().any(|one| one.is_tight)
-        {
-            self.prune(drives, view, &tails, policy);
+        let are_based = self.service.groups().all().iter().all(is_based);
+        let mut pruned = drives.to_vec();
+        pruned.retain(|drive| are_based || drive.is_tight);
+        if !pruned.is_empty() {
+            self.prune(&pruned, view, &tails, policy);
         }
         result
     }
@@ -166,7 +169,7 @@ impl Recorder {
         }
         self.verified.lock().insert(chain.group, (base, age));
         let read = read.and_then(|_| {
-            let end = last_place(chain, base).filter(|end| end.index >= tail.last.index);
+            let end = end_after(chain, base).filter(|(end, _)| end.index >= tail.last.index);
             end.map(drop).ok_or_else(broken)
         });
         if read.is_err() {
@@ -247,7 +250,8 @@ impl Recorder {
                     }
                     continue;
                 }
-                let is_replaced = tail.is_some_and(|one| self.base_of(chain.group, one).is_some());
+                let is_replaced = tail.is_some_and(|one| self.base_of(chain.group, one).is_some())
+                    && self.compared.lock().contains(&(drive.id, chain.group));
                 let is_needed = match is_current {
                     true => !is_replaced && self.is_expected(view, chain.group),
                     false => view.keeps_unnamed() || chain.incarnation > view.incarnation,
@@ -262,6 +266,7 @@ impl Recorder {
                     let _ = fs::remove_dir_all(&chain.folder);
                     let _ = chain.folder.parent().map(fs::remove_dir);
                 } else if !is_needed {
+                    tracing::trace!(target: "guard", "unused saved changes are kept for a time");
                     unused.insert(chain.folder, since);
                 }
             }

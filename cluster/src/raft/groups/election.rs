@@ -101,6 +101,7 @@ impl Group {
     /// Marks the replica as caught up. It may vote and campaign once its leases have expired.
     pub(super) fn grow(&self) -> io::Result<()> {
         self.rows.set_young(self.id, false)?;
+        *self.set_back.lock() = None;
         self.eligibility.young.grow();
         self.eligibility.settle();
         Ok(())

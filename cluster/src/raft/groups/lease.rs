@@ -21,6 +21,7 @@ impl Group {
         let stored = self.log.vote();
         stored.is_some_and(|stored| stored.leader_id == vote.leader_id)
             && self.announced.allows_read(vote, self.state.applied_index())
+            && self.check_not_set_back().is_ok()
     }
 
     /// The vote of this replica, if it leads within the trusted part of its lease and has applied

@@ -37,6 +37,7 @@ impl Group {
         let members = state.membership_config.membership().nodes();
         let mut others = members.map(|(id, _)| *id).filter(|id| *id != state.id);
         if others.any(may_lag) {
+            tracing::trace!(target: "guard", "raft entries are kept for a lagging member");
             return false;
         }
         if index(state.snapshot) < upto {

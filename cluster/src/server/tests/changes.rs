@@ -19,6 +19,8 @@ use crate::api::MetadataClient as _;
 use crate::backup::{BackupError, BasePolicy, ChainDrive, Recorder, SavedRoot, load, write};
 use crate::env::Env;
 
+mod set_back;
+
 /// A drive for each replica, and its recorder.
 struct Drives {
     folder: TempDir,

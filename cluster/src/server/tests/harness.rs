@@ -48,6 +48,8 @@ pub(super) struct Cluster {
     pub(super) tune: fn(&mut Settings),
     /// The level that processes and clients can do that start from now on.
     pub(super) newest: Level,
+    /// The folder of backups that each replica reads when it starts.
+    pub(super) backups: BTreeMap<u32, PathBuf>,
 }
 
 struct Running {
@@ -132,6 +134,7 @@ impl Cluster {
             skews: Mutex::default(),
             tune,
             newest,
+            backups: BTreeMap::new(),
         };
         for (id, listener) in listeners {
             started.run(id, listener).await;
@@ -171,7 +174,8 @@ impl Cluster {
     ) -> std::result::Result<MetadataService, StartError> {
         until("the folder is free", async || {
             let folder = self.dir.path().join(id.to_string()).join("meta");
-            let settings = settings(folder, self.tune);
+            let mut settings = settings(folder, self.tune);
+            settings.backups.extend(self.backups.get(&id).cloned());
             let peers = Peers::new(self.identity(), self.known.clone(), dial_tcp());
             let replica = Replica {
                 id: EnclosureId::new(id),
