@@ -24,7 +24,7 @@ pub use self::endpoint::{Endpoint, Location};
 pub use self::error::RemoteError;
 pub use self::meter::{Account, Meter, Usage};
 pub use self::options::{Checksum, Options, RestoreSpeed};
-pub use self::tier::{Access, Expiry, Listed, MARKER, Marker, Seal, Stored, TierStore};
+pub use self::tier::{Access, Expiry, Listed, MARKER, Marker, PROGRESS, Seal, Stored, TierStore};
 
 /// The body of an object. It must not be polled again after an error.
 pub type ByteStream = futures::stream::BoxStream<'static, Result<bytes::Bytes, RemoteError>>;

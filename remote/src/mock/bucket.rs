@@ -188,10 +188,9 @@ impl MockBucket {
             state.false_misses -= 1;
             return error(404, "NoSuchKey");
         }
-        let noise = state
-            .noise
-            .as_mut()
-            .filter(|it| it.0 == request.method() && key != crate::MARKER);
+        let noise = state.noise.as_mut().filter(|it| {
+            it.0 == request.method() && key != crate::MARKER && key != crate::PROGRESS
+        });
         let garbles = noise.is_some_and(|(_, count)| std::mem::replace(count, *count + 1) % 3 == 0);
         let garble = |body: &Bytes| match garbles {
             true => flipped(body, body.len() / 2),

@@ -5,6 +5,9 @@ use serde::{Deserialize, Serialize};
 /// The name of the marker, at the root of a tier.
 pub const MARKER: &str = "enfilade-tier.json";
 
+/// The name of the object beside it that shows how far the tier's owner has come.
+pub const PROGRESS: &str = "enfilade-progress.json";
+
 const FORMAT: u32 = 1;
 
 /// The identity and the owner of a tier.

@@ -29,7 +29,7 @@ use self::archive::RESTORED;
 use self::expiry::Expiries;
 pub use self::expiry::Expiry;
 use self::folder::Folder;
-pub use self::marker::{MARKER, Marker};
+pub use self::marker::{MARKER, Marker, PROGRESS};
 use self::provider::{Addition, Headers, Provider};
 pub use self::verify::{Seal, Stored};
 use crate::endpoint::key_prefix;

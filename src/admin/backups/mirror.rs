@@ -13,9 +13,10 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use enfilade_core::api::document::{DocumentEdit, DocumentKey, Documents};
 use enfilade_core::api::root::RootView;
+use enfilade_core::backup::changes::FOLDER;
 use enfilade_core::env;
-use enfilade_gateway::remotes::{self, Remote};
-use enfilade_placement::DriveId;
+use enfilade_gateway::remotes::{self, LATER_STATE, Progress, Remote};
+use enfilade_placement::{DriveId, PartitionId};
 use enfilade_remote::TierStore;
 use futures::TryStreamExt as _;
 
@@ -137,6 +138,15 @@ impl Mirror {
         if self.tier.as_ref().is_none_or(|(known, _)| *known != remote) {
             let (keyring, opened) = (admin.keyring.clone(), remote.clone());
             let store = env::spawn_blocking(move || opened.open_tier(&keyring)).await??;
+            let metadata = admin.metadata.get().context("the node is starting")?;
+            if let Some(progress) =
+                Progress::of(&**metadata, view, (&remote, &store), &remote.owner)
+            {
+                ensure!(
+                    !progress.is_behind().await?,
+                    "tier {name} belongs to {LATER_STATE}; see `enfilade tier claim`"
+                );
+            }
             *self = Self::default();
             self.tier = Some((remote, store));
         }
@@ -242,13 +252,40 @@ async fn sweep(
         gone.insert(drive, since);
         if since.is_some_and(|since| now.saturating_sub(since) >= GONE_KEPT) {
             let prefix = prefix(view, drive);
-            for (name, pieces) in list(store, &prefix).await? {
+            let files = list(store, &prefix).await?;
+            if view.keeps_unnamed() || !are_replaced(store, view, &files).await? {
+                tracing::trace!(target: "guard", "mirrored changes of a lost drive are kept");
+                tracing::warn!(%drive, "kept a lost drive's metadata changes on the backup tier");
+                gone.insert(drive, Some(now));
+                continue;
+            }
+            for (name, pieces) in files {
                 pieces.delete(store, &format!("{prefix}/{name}")).await?;
             }
             gone.remove(&drive);
         }
     }
     Ok(())
+}
+
+/// Whether a drive in service has uploaded a base of each group that has some of these files.
+async fn are_replaced(store: &TierStore, view: &RootView, files: &Uploaded) -> Result<bool> {
+    let chain =
+        |group: PartitionId| format!("{FOLDER}/{}/{}/", view.incarnation.get(), group.get());
+    let mut chains = Vec::from_iter(view.groups().map(chain));
+    chains.retain(|chain| files.keys().any(|name| name.starts_with(chain)));
+    let drives = view.topology.drives.values();
+    for drive in drives.filter(|drive| drive.state.is_served()) {
+        if chains.is_empty() {
+            break;
+        }
+        let others = list(store, &prefix(view, drive.id)).await?;
+        chains.retain(|chain| {
+            let base = format!("{chain}base-");
+            !others.keys().any(|name| name.starts_with(&base))
+        });
+    }
+    Ok(chains.is_empty())
 }
 
 fn prefix(view: &RootView, drive: DriveId) -> String {
@@ -353,5 +390,13 @@ mod tests {
             sweep(&store, &view, &mut gone, now).await.unwrap();
         }
         assert_eq!(listed().await, None);
+
+        // No other drive has uploaded the root group.
+        let chain = format!("{FOLDER}/{}/0", view.incarnation.get());
+        let only = format!("{prefix}/{chain}/base-7/0");
+        store.put(&only, vec!["rows".into()]).await.unwrap();
+        let mut gone = BTreeMap::from([(drive, Some(Duration::ZERO))]);
+        sweep(&store, &view, &mut gone, GONE_KEPT).await.unwrap();
+        assert_eq!(store.get_bytes(&only, 9).await.unwrap(), "rows");
     }
 }

@@ -2,8 +2,11 @@
 
 use std::collections::BTreeSet;
 
+const ROOT_OBJECTS: [&str; 2] = ["enfilade-tier.json", "enfilade-progress.json"];
+
 /// Checks that the tier holds one manifest for each of `versions`, chunks only beside a manifest,
-/// and nothing else but its marker and the bucket descriptions. `names` are relative to its prefix.
+/// and nothing else but its root objects and bucket descriptions. `names` are relative to its
+/// prefix.
 ///
 /// Recovery then shows that every version has a manifest, so none of the manifests is surplus.
 pub fn check(names: &[&str], versions: usize) -> Result<(), String> {
@@ -15,7 +18,7 @@ pub fn check(names: &[&str], versions: usize) -> Result<(), String> {
         Some((copy, suffix)) if copies.contains(copy) => {
             suffix == "json" || suffix.parse::<u32>().is_ok()
         }
-        _ => name == "enfilade-tier.json" || name.starts_with("buckets/"),
+        _ => ROOT_OBJECTS.contains(&name) || name.starts_with("buckets/"),
     };
     let stray: Vec<&&str> = names.iter().filter(|name| !is_live(name)).collect();
     if copies.len() == versions && stray.is_empty() {

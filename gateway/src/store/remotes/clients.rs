@@ -22,6 +22,7 @@ use tokio::sync::OnceCell;
 use tokio_util::sync::CancellationToken;
 
 use super::metrics::{RemoteMetrics, Traffic};
+use super::progress::{BUSY_PERIOD, IDLE_PERIOD, LATER_STATE, Progress, Watch};
 use super::{Remote, RemoteKind, identity};
 use crate::path::view::View;
 
@@ -59,6 +60,7 @@ struct Entry {
     owner: Mutex<Option<(String, Duration)>>,
     /// The start and the result of the last read on behalf of writers, which all wait for one.
     asked: tokio::sync::Mutex<Option<(Duration, Result<String, RemoteError>)>>,
+    progress: Watch,
     fault: Mutex<Option<String>>,
     traffic: Arc<Traffic>,
 }
@@ -71,6 +73,7 @@ impl Entry {
             client: OnceCell::new(),
             owner: Mutex::default(),
             asked: tokio::sync::Mutex::default(),
+            progress: Watch::default(),
             fault: Mutex::default(),
         }
     }
@@ -250,7 +253,27 @@ impl Remotes {
         let owner = entry.owner(&self.env, &store, &us).await;
         let owner = owner.inspect_err(|error| self.report(id, Err(&error.to_string())))?;
         entry.require(&owner, &us)?;
+        if !entry.progress.is_fresh(self.env.clock.now(), BUSY_PERIOD)
+            && Box::pin(self.is_behind(&entry, &store, BUSY_PERIOD)).await?
+        {
+            entry.require(LATER_STATE, &us)?;
+        }
         Ok(store)
+    }
+
+    /// Whether this cluster is an older image of the owner that the marker names.
+    async fn is_behind(
+        &self,
+        entry: &Entry,
+        store: &TierStore,
+        period: Duration,
+    ) -> Result<bool, RemoteError> {
+        let (tier, root) = (&*entry.remote, self.view.root());
+        let us = identity(&root, &self.view.documents());
+        match Progress::of(self.metadata.as_ref(), &root, (tier, store), &us) {
+            Some(progress) => entry.progress.is_behind(&progress, &self.env, period).await,
+            None => Ok(false),
+        }
     }
 
     /// Whether the cached document of a tier names this cluster as its owner.
@@ -362,14 +385,17 @@ impl Remotes {
     async fn check_owner(&self, entry: &Entry, store: &TierStore) -> Result<bool, RemoteError> {
         // A claim writes the marker before the document, so they are read in the opposite order.
         let documents = self.view.documents();
-        let owner = entry.read_owner(&self.env, store).await?;
+        let mut owner = entry.read_owner(&self.env, store).await?;
         let tier = super::by_id(&documents, entry.remote.id);
         let Some(mut tier) = tier.filter(|tier| tier.is_owned(&self.view.root(), &documents))
         else {
             return Ok(false);
         };
         if tier.owner == owner {
-            return Ok(true);
+            if !Box::pin(self.is_behind(entry, store, IDLE_PERIOD)).await? {
+                return Ok(true);
+            }
+            LATER_STATE.clone_into(&mut owner);
         }
         tracing::warn!(tier = tier.name, owner, "another cluster claimed a tier");
         tier.owner = owner;

@@ -6,6 +6,7 @@
 mod clients;
 mod metrics;
 mod ownership;
+mod progress;
 #[cfg(test)]
 mod tests;
 mod webhook_url;
@@ -24,6 +25,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::clients::{OWNER_LEASE, Remotes};
 pub use self::ownership::{copy_key, identity, owner_of};
+pub use self::progress::{LATER_STATE, Progress};
 pub use self::webhook_url::abridged;
 
 /// The kind of a remote's document. The document has the remote's name.

@@ -1,6 +1,7 @@
 //! Recovery of a new cluster from the tiers of a lost one.
 
 mod claims;
+mod images;
 mod repeated;
 
 use std::fs;

@@ -4,7 +4,7 @@ use enfilade_core::api::level::Level;
 use enfilade_core::api::work::Queue;
 use enfilade_core::bugs::Bug;
 use enfilade_core::env::Env;
-use enfilade_gateway::remotes::{self, OWNER_LEASE, Remote};
+use enfilade_gateway::remotes::{self, LATER_STATE, OWNER_LEASE, Progress, Remote};
 use enfilade_remote::{Marker, RemoteError, TierStore};
 
 use super::registration::{holds_copies, refusal};
@@ -37,7 +37,14 @@ pub(super) async fn claim(
     }
     let us = identity(&cluster).await?;
     let failed = |error: RemoteError| refusal(error.context(format!("cannot claim tier {name}")));
-    let (tier, owner) = inspect(&cluster, &remote, &request).await.map_err(failed)?;
+    let (tier, mut owner) = inspect(&cluster, &remote, &request).await.map_err(failed)?;
+    let root = cluster.view().await?;
+    let progress = Progress::of(cluster.metadata.as_ref(), &root, (&remote, &tier), &us);
+    if let Some(progress) = progress.as_ref().filter(|_| owner.as_ref() == Some(&us))
+        && progress.is_behind().await.map_err(failed)?
+    {
+        owner = Some(LATER_STATE.to_owned());
+    }
     // A former owner's document may still name it. Its queues must not resume with the marker.
     if let Some(owner) = owner.filter(|owner| *owner != us && remote.owner == us) {
         remote.owner = owner;
@@ -46,11 +53,14 @@ pub(super) async fn claim(
     }
     let marker = Marker {
         tier: remote.marker,
-        owner: us,
+        owner: us.clone(),
     };
     tier.set_marker(&marker).await.map_err(failed)?;
     let mut discarded = 0;
     if remote.owner != marker.owner {
+        if let Some(progress) = progress {
+            progress.overtake(&Env::real()).await.map_err(failed)?;
+        }
         Env::real().clock.sleep(OWNER_LEASE).await;
         if tier.expected_marker().await.map_err(failed)? != marker {
             return Err(AdminError::conflict(format!(
