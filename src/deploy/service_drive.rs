@@ -267,6 +267,20 @@ fn ensure_discoverable(path: &Path, old: &model::Drive, known: &[model::Drive]) 
     Ok(())
 }
 
+/// Refuses to wipe a drive on which the cluster still counts.
+fn ensure_unneeded(wiped: DriveId, known: &[model::Drive]) -> Result<()> {
+    let id = wiped.to_string();
+    let needed = |one: &&model::Drive| one.id == id && one.state != "replaced" && one.shards > 0;
+    match known.iter().find(needed) {
+        Some(drive) => bail!(
+            "cannot wipe {}: it holds {}; drain it, or give it up with `enfilade drive fail`",
+            drive.description,
+            counted(drive.shards, "shard", "shards")
+        ),
+        None => Ok(()),
+    }
+}
+
 /// Checks the new drive, and then formats, mounts and hands it over as far as that is needed.
 fn prepare(
     args: &NewDriveArgs,
@@ -278,6 +292,7 @@ fn prepare(
     let (mut how, path) = (args.how.clone(), drives::resolve("the drive", &args.path)?);
     how.allow_folders |= !node.map_or(Ok(false), LocalNode::has_mounts)?;
     if let Some(wiped) = args.wipe {
+        ensure_unneeded(wiped, known)?;
         FileDrive::wipe(&path, wiped).with_context(|| format!("cannot wipe {}", path.display()))?;
     }
     if how.allow_folders && !how.format && !path.starts_with("/dev") {

@@ -69,6 +69,14 @@ pub(crate) async fn are_moved_unplugged_and_replaced(flags: &[&str]) {
     kept.check(&client).await;
     assert_eq!(std::fs::read_dir(&place).unwrap().count(), 0);
     let id = lost["id"].as_str().unwrap();
+    let drives = cluster.admin(&["drive", "list"]).await.unwrap();
+    let is_needed = |drive: &&Value| drive["state"] == "healthy" && drive["shards"] != 0;
+    let needed = drives.as_array().unwrap().iter().find(is_needed).unwrap();
+    let wrong = cluster.data().join("enclosures/3/drives/7");
+    let (wrong, needed) = (wrong.to_str().unwrap(), needed["id"].as_str().unwrap());
+    let wipe = ["drive", "replace", id, wrong, "--wipe", needed];
+    let refused = cluster.admin(&wipe).await.unwrap_err();
+    assert!(refused.contains("drain it, or give it up"), "{refused}");
     let replaced = cluster
         .admin(&["drive", "replace", id, place.to_str().unwrap()])
         .await

@@ -16,6 +16,7 @@ use parking_lot::Mutex;
 
 use super::check::Check;
 use super::inventory::{insist, require_owner};
+use super::locks::lock_time;
 use super::manifest::{BucketDescription, Manifest};
 use super::recover::Follower;
 use super::sweep::Sweep;
@@ -282,6 +283,7 @@ impl Pass<'_> {
                     tier: self.job.tier,
                     tier_store: &self.tier_store,
                     dry_run: true,
+                    agreed_ms: lock_time(self.task.store()).await?,
                 };
                 let is_behind = follower.is_behind(subject.bucket, &record, current, &found);
                 let is_inherited = !is_ours(self.task.store(), self.job.tier, subject.name);

@@ -24,6 +24,7 @@ use tokio::sync::Mutex;
 
 pub(super) use self::follow::Follower;
 use super::inventory::{self, Descriptions, ListedCopy, Releases, Verdict};
+use super::locks::lock_time;
 use super::manifest::{BucketDescription, Manifest};
 use super::sync_manifest;
 use crate::jobs::{self, DynHandler, Handler, JobError, JobSpec, READ_ONLY, TaskContext};
@@ -72,6 +73,7 @@ impl Handler for Recover {
             descriptions: Descriptions::load(&tier_store).await?,
             tier_store: &tier_store,
             releases,
+            agreed_ms: lock_time(store).await?,
             created: Mutex::default(),
             turns: std::array::from_fn(|_| Mutex::default()),
             removed: Default::default(),
@@ -111,6 +113,8 @@ struct Recovery<'a> {
     tier_store: &'a TierStore,
     descriptions: Descriptions,
     releases: Releases,
+    /// The agreed time at the start. A retention that ends later counts as active.
+    agreed_ms: u64,
     /// The buckets that this run has created. The lock serializes changes to buckets.
     created: Mutex<HashSet<String>>,
     turns: [Mutex<()>; TURNS],
@@ -239,6 +243,7 @@ impl Recovery<'_> {
             tier: self.job.tier,
             tier_store: self.tier_store,
             dry_run: self.job.dry_run,
+            agreed_ms: self.agreed_ms,
         }
     }
 

@@ -285,7 +285,10 @@ async fn examine(
             continue;
         }
         if has_copy && has(CopyState::Verified) {
-            let may_change = state == DataState::Gone && !inventory.view.is_recovering();
+            // The rest of the local data goes only if the tier has shown its copy.
+            let may_change = state == DataState::Gone
+                && remote == DataState::Readable
+                && !inventory.view.is_recovering();
             let is_marked = may_change && mark_migrated(cluster, bucket, version).await?;
             findings.on_tiers += u64::from(!is_marked);
             continue;

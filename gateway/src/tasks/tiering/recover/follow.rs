@@ -28,6 +28,8 @@ pub(in crate::tasks::tiering) struct Follower<'a> {
     pub(in crate::tasks::tiering) tier: RemoteId,
     pub(in crate::tasks::tiering) tier_store: &'a TierStore,
     pub(in crate::tasks::tiering) dry_run: bool,
+    /// The time by which locks are judged.
+    pub(in crate::tasks::tiering) agreed_ms: u64,
 }
 
 impl Follower<'_> {
@@ -81,7 +83,7 @@ impl Follower<'_> {
             let Some((record, current)) = found.filter(|(it, _)| it.etag == manifest.etag) else {
                 return Ok(false);
             };
-            let merged = merged(&record, current, manifest, self.task.now_ms());
+            let merged = merged(&record, current, manifest, self.agreed_ms);
             let plan = self.plan(bucket, &record, current, &merged).await?;
             if self.apply(bucket, &at.key, plan).await? {
                 if merged != *manifest {
@@ -178,7 +180,7 @@ impl Follower<'_> {
     /// The lock that a version should have. It is weakened only if the manifests on all tiers
     /// agree, and never after a restore, because the record may be the newer of the two.
     pub(super) async fn lock(&self, record: &ObjectRecord, manifest: &Manifest) -> Lock {
-        let (store, now_ms) = (self.task.store(), self.task.now_ms());
+        let (store, now_ms) = (self.task.store(), self.agreed_ms);
         let (own, mut lock) = (&record.attributes.lock, manifest.attributes.lock.clone());
         if stronger(&lock, own, now_ms) == lock {
             return lock;
@@ -203,7 +205,7 @@ impl Follower<'_> {
 
     /// The amendments that give a version this lock. Nothing shortens compliance retention.
     pub(super) fn relock(&self, record: &ObjectRecord, lock: &Lock) -> Vec<KeyOp> {
-        let (own, now_ms) = (&record.attributes.lock, self.task.now_ms());
+        let (own, now_ms) = (&record.attributes.lock, self.agreed_ms);
         let mut plan = Vec::new();
         let is_allowed = match own.retain_until {
             Some((until_ms, true)) if until_ms > now_ms => {

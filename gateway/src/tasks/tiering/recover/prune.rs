@@ -155,6 +155,7 @@ impl Recovery<'_> {
                 let lock = self.last_lock(&record, name).await?;
                 let mut plan = follower.relock(&record, &lock);
                 if self.protects(&lock) || self.is_retained(&record.attributes.lock) {
+                    tracing::trace!(target: "guard", "a recovery keeps a locked version");
                     follower.apply(bucket, &at.key, plan).await?;
                     self.task.skip(LOCKED);
                     return Ok(());
@@ -166,6 +167,7 @@ impl Recovery<'_> {
                 let release = Amendment::DropCopy { remote, name, keep };
                 vec![amend(&record, 0, self.task.now_ms(), release)]
             } else {
+                tracing::trace!(target: "guard", "a recovery keeps a copy if no other is verified");
                 let reason = "deleted on the tier, and no other copy is verified; run an audit";
                 self.task.skip(reason);
                 return Ok(());
@@ -195,7 +197,7 @@ impl Recovery<'_> {
 
     /// Whether this cluster may have set a lock as the owner, and so after the copy's deletion.
     fn is_owners_lock(&self, lock: &Lock) -> bool {
-        let is_retained = (lock.retain_until).is_some_and(|(end, _)| end > self.task.now_ms());
+        let is_retained = (lock.retain_until).is_some_and(|(end, _)| end > self.agreed_ms);
         (lock.legal_hold || is_retained) && self.task.store().remotes.owns(self.job.tier)
     }
 
@@ -205,7 +207,7 @@ impl Recovery<'_> {
 
     /// Whether compliance retention applies. The owner may have bypassed governance mode.
     fn is_retained(&self, lock: &Lock) -> bool {
-        let now_ms = self.task.now_ms();
+        let now_ms = self.agreed_ms;
         (lock.retain_until).is_some_and(|(until_ms, compliance)| compliance && until_ms > now_ms)
     }
 
