@@ -3,17 +3,23 @@
 
 use std::collections::BTreeSet;
 use std::path::Path;
+use std::sync::Arc;
 
 use anyhow::Result;
+use enfilade_core::api::MetadataClient;
+use enfilade_core::api::root::RootView;
 use enfilade_core::env::Env;
 use enfilade_gateway::jobs::{self, JobSpec};
 use enfilade_host::settings::NodeConfig;
 use enfilade_host::signals::StopReason;
+use enfilade_host::transport::Transport;
 use enfilade_placement::{ClusterId, VolumeId};
 use enfilade_storage_node::agent::DriveSpec;
+use enfilade_storage_node::api::Nodes;
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use crate::role::drives::DriveSources;
+use crate::role::drives::{DeferredNodes, DriveSources};
 use crate::role::identity::Identity;
 use crate::role::process::{self, Stop};
 use crate::role::{meta, restore};
@@ -80,17 +86,37 @@ pub async fn restore(backup: &Path, config: &NodeConfig) -> Result<()> {
     .map(drop)
 }
 
+/// A client of the metadata of a process's cluster.
+///
+/// # Errors
+/// When the process's files cannot be read.
+pub fn metadata(config: &NodeConfig) -> Result<Arc<dyn MetadataClient>> {
+    let token = config.read_token()?;
+    let incarnation = Identity::read(config, &token)?.incarnation;
+    let replicas = config.metadata.iter();
+    let replicas = replicas.map(|replica| (replica.enclosure, replica.address.clone()));
+    let peers = meta::peers(&token, incarnation, replicas)?;
+    Ok(meta::remote_client(peers, Env::real()))
+}
+
+/// Clients of the data ports of the enclosures in `view`.
+///
+/// # Errors
+/// When the process's token cannot be read.
+pub fn nodes(config: &NodeConfig, view: Arc<RootView>) -> Result<impl Nodes + use<>> {
+    let transport = Transport::ephemeral(config.read_token()?);
+    let nodes = DeferredNodes::default();
+    nodes.follow(watch::channel(view).1, &transport, None);
+    Ok(nodes)
+}
+
 /// Starts a merge in the cluster of a process, which would wait for many sparse volumes. Returns
 /// the id of the job.
 ///
 /// # Errors
 /// When the root group does not accept the job.
 pub async fn merge(config: &NodeConfig, volumes: BTreeSet<VolumeId>) -> Result<String> {
-    let (token, env) = (config.read_token()?, Env::real());
-    let incarnation = Identity::read(config, &token)?.incarnation;
-    let replicas = config.metadata.iter();
-    let replicas = replicas.map(|replica| (replica.enclosure, replica.address.clone()));
-    let metadata = meta::remote_client(meta::peers(&token, incarnation, replicas)?, env.clone());
+    let (metadata, env) = (metadata(config)?, Env::real());
     let job = jobs::submit(metadata.as_ref(), &env, JobSpec::Merge { volumes }).await?;
     Ok(jobs::submitted_name(job))
 }

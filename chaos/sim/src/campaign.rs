@@ -10,6 +10,7 @@ use enfilade_core::bugs::Bug;
 use parking_lot::Mutex;
 use tempfile::TempDir;
 
+use crate::guards;
 use crate::plan::{Item, Plan};
 use crate::run::{Report, TRACE};
 
@@ -26,7 +27,7 @@ const ALLOCATOR: &str = "glibc.malloc.tcache_count=4096:glibc.malloc.mmap_thresh
 
 /// The injected bugs, each with the items that a seed needs to reach it, and words of the failure
 /// that shows it.
-const BUGS: [(Bug, &[Item], &str); 16] = [
+const BUGS: [(Bug, &[Item], &str); 17] = [
     (
         Bug::AppendBeforeSync,
         &[Item::HungDrive],
@@ -53,7 +54,7 @@ const BUGS: [(Bug, &[Item], &str); 16] = [
     (
         Bug::FlipBeforeVerification,
         &[Item::LostDrive],
-        "cannot be read",
+        "a fragment of",
     ),
     (Bug::IgnoredJobFence, &[Item::CancelJob], "cancelled job"),
     (
@@ -68,8 +69,13 @@ const BUGS: [(Bug, &[Item], &str); 16] = [
     ),
     (Bug::RehearsalDeletes, &[Item::Claim], "after a claim"),
     (Bug::OlderReplicaWins, &[Item::Failover], "newer write"),
-    (Bug::DiscardedSources, &[Item::BadReads], "unreadable"),
-    (Bug::UnnoticedRollback, &[Item::Rollback], "cannot be read"),
+    (Bug::DiscardedSources, &[Item::BadReads], "after bad reads"),
+    (Bug::UnnoticedRollback, &[Item::Rollback], "a fragment of"),
+    (
+        Bug::UnnoticedSetBack,
+        &[Item::OldMetadata],
+        "entries that it had",
+    ),
     (
         Bug::OneClockDecides,
         &[Item::WrongClock, Item::Lifecycle],
@@ -161,6 +167,17 @@ pub(crate) fn run(seeds: Range<u64>, lists_branches: bool) -> Result<bool> {
     for (place, (count, text)) in branches.iter().filter(|_| lists_branches) {
         println!("{count:>6}  {place}: {text}");
     }
+    if lists_branches {
+        let mut guards = guards::all()?;
+        let count = guards.len();
+        guards.retain(|guard| branches.values().all(|(_, text)| text != guard));
+        println!("guards that no seed reached: {} of {count}", guards.len());
+        guards.iter().for_each(|guard| println!("        {guard}"));
+    }
+    let mut requests = Vec::from_iter(reports.iter().map(|report| report.requests));
+    requests.sort_unstable();
+    let requests = requests.get(requests.len() / 2).unwrap_or(&0);
+    println!("the median seed had {requests} client requests");
     let mut cpu: Vec<f64> = reports.iter().map(|report| report.cpu_seconds).collect();
     cpu.sort_by(f64::total_cmp);
     let median = cpu.get(cpu.len() / 2).copied().unwrap_or_default();

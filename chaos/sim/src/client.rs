@@ -28,6 +28,9 @@ use crate::world::{ADMIN_PORT, Host, S3_PORT};
 pub(crate) const USER: &str = "simulation";
 pub(crate) const PASSWORD: &str = "simulation-secret";
 
+/// The access key of a user who is not root. It has root's secret.
+pub(crate) const OTHER_USER: &str = "colleague";
+
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long a client waits for a response, unless its request says otherwise.
@@ -46,6 +49,7 @@ pub(crate) struct Request {
     body: Bytes,
     pause: Duration,
     patience: Duration,
+    user: &'static str,
 }
 
 /// A response, or the part of one that has arrived.
@@ -85,6 +89,7 @@ pub(crate) fn request(method: &'static str, path: impl Display) -> Request {
         body: Bytes::new(),
         pause: Duration::ZERO,
         patience: PATIENCE,
+        user: USER,
     }
 }
 
@@ -113,6 +118,11 @@ impl Request {
 
     pub(crate) const fn patient(mut self, patience: Duration) -> Self {
         self.patience = patience;
+        self
+    }
+
+    pub(crate) const fn signed_by(mut self, user: &'static str) -> Self {
+        self.user = user;
         self
     }
 
@@ -163,7 +173,8 @@ impl Request {
             key = mac.chain_update(part).finalize().into_bytes().to_vec();
         }
         let authorization = format!(
-            "AWS4-HMAC-SHA256 Credential={USER}/{scope}, SignedHeaders={names}, Signature={}",
+            "AWS4-HMAC-SHA256 Credential={}/{scope}, SignedHeaders={names}, Signature={}",
+            this.user,
             hex::encode(key)
         );
         this.header("authorization", authorization)

@@ -5,6 +5,7 @@
 
 mod campaign;
 mod client;
+mod guards;
 mod plan;
 mod run;
 mod scenario;
@@ -25,7 +26,8 @@ enum Command {
         /// The first seed.
         #[arg(long, default_value_t = 0)]
         first: u64,
-        /// Lists the rare branches, with the number of seeds that reached each.
+        /// Lists the rare branches, with the number of seeds that reached each, and the guards
+        /// that none reached.
         #[arg(long)]
         branches: bool,
     },

@@ -48,6 +48,10 @@ items! {
     Replication 15 [Versions],
     Quotas 25 [],
     SmallDrives 25 [],
+    ShortPages 50 [],
+    WideProfile 10 [],
+    Users 30 [],
+    Tls 25 [],
     // Actions.
     Grow 25 [],
     Drain 30 [],
@@ -78,7 +82,12 @@ items! {
     HungDrive 30 [],
     FullDrive 20 [],
     LostDrive 20 [],
+    SecondLoss 8 [LostDrive],
+    FailedWrites 25 [],
+    LostAnswers 25 [],
+    CorruptLinks 20 [],
     LostMetadata 15 [],
+    OldMetadata 6 [Restore],
     ClockJump 25 [],
     WrongClock 35 [],
     SlowClient 20 [],
@@ -108,6 +117,7 @@ pub(crate) const BY_CHANCE: &[Item] = &[
     Item::CorruptDrive,
     Item::BadReads,
     Item::Rollback,
+    Item::SecondLoss,
     Item::SlowClient,
     Item::TierFails,
     Item::TierThrottles,
@@ -163,9 +173,10 @@ impl Plan {
         if items.contains(&Item::RaiseLevel) || items.contains(&Item::SmallDrives) {
             items.retain(|item| !TRANSFERS.contains(item));
         }
-        // Tiers are added before the upgrade, at a level that records no checksums.
+        // Tiers and TLS are set up before the upgrade, at a level that lacks these.
         if items.contains(&Item::RaiseLevel) {
             items.remove(&Item::TierChecksums);
+            items.remove(&Item::Tls);
         }
         // A restore still orders backups by the clocks that dated them.
         if items.contains(&Item::BackUp) {
@@ -176,12 +187,13 @@ impl Plan {
             items.remove(&Item::WrongClock);
         }
         let parity = 1 + u8::from(draw(seed, "parity") < 25);
+        let data = 2 + u8::from(items.contains(&Item::WideProfile));
         let spare = items.contains(&Item::MoveReplica) || draw(seed, "spare") < 33;
         Self {
             seed,
             items,
-            profile: (2, parity),
-            enclosures: 2 + parity + u8::from(spare),
+            profile: (data, parity),
+            enclosures: data + parity + u8::from(spare),
             is_long: seed % 20 == 19,
         }
     }

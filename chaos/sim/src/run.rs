@@ -16,7 +16,7 @@ use enfilade_core::bugs::{self, Bug};
 use serde::{Deserialize, Serialize};
 
 use crate::plan::{Item, Plan};
-use crate::scenario::Scenario;
+use crate::scenario::{EXPIRY, Scenario};
 use crate::world::{World, machine, trace};
 
 /// The file that holds the trace.
@@ -31,6 +31,8 @@ pub(crate) struct Report {
     pub(crate) items: BTreeSet<Item>,
     /// The log statements that were reached, by their place in the source.
     pub(crate) branches: BTreeMap<String, String>,
+    /// The requests of the clients, without those of audits.
+    pub(crate) requests: usize,
     pub(crate) days: u64,
     pub(crate) cpu_seconds: f64,
 }
@@ -81,12 +83,23 @@ fn finish(result: Result<()>) -> ! {
         failure: failure.map(|failure| explain(failure, &operations)),
         items,
         branches,
+        requests: operations.iter().filter(|it| is_request(it)).count(),
         days: machine::elapsed().as_secs() / 86_400,
         cpu_seconds: machine::cpu_time().as_secs_f64(),
     };
     let mut output = std::io::stdout();
     let printed = serde_json::to_writer(&mut output, &report).is_ok() && output.flush().is_ok();
     enfilade_host::signals::exit_now(i32::from(!printed), None)
+}
+
+/// Whether an operation is a request of a client. The write of a version is recorded twice.
+fn is_request(operation: &Operation) -> bool {
+    let is_derived = match &operation.action {
+        Action::Fault { .. } => true,
+        Action::Put { key, .. } => key.contains('?'),
+        _ => matches!(&operation.outcome, Outcome::Unknown { why } if why == EXPIRY),
+    };
+    operation.client != AUDITOR && !is_derived
 }
 
 /// Adds the history of the key that a failure names in quotes, with the faults in between.

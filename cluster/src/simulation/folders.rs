@@ -33,15 +33,43 @@ thread_local! {
 pub(crate) fn device_in(folder: &Path) -> io::Result<(usize, Device)> {
     let file = folder.join("db/device");
     if !file.exists() {
-        let device = Device::new(&MemoryStore::default(), Env::real().random.next_u64());
-        fs::create_dir_all(folder.join("db"))?;
-        fs::write(&file, DEVICES.with_borrow(Vec::len).to_string())?;
-        DEVICES.with_borrow_mut(|devices| devices.push(device));
+        install(folder, &MemoryStore::default())?;
     }
     let number: usize = fs::read_to_string(file)?
         .parse()
         .map_err(io::Error::other)?;
     Ok((number, DEVICES.with_borrow(|all| all[number].clone())))
+}
+
+/// Gives a folder a new device with this content.
+fn install(folder: &Path, content: &MemoryStore) -> io::Result<()> {
+    let device = Device::new(content, Env::real().random.next_u64());
+    let number = DEVICES.with_borrow(Vec::len);
+    fs::create_dir_all(folder.join("db"))?;
+    fs::write(folder.join("db/device"), number.to_string())?;
+    DEVICES.with_borrow_mut(|devices| devices.push(device));
+    Ok(())
+}
+
+/// The content of a metadata folder at one moment.
+pub struct Snapshot(PathBuf, MemoryStore);
+
+impl Snapshot {
+    /// Takes one, also while the folder's process runs.
+    ///
+    /// # Errors
+    /// When the folder cannot be read.
+    pub fn of(folder: &Path) -> io::Result<Self> {
+        Ok(Self(folder.to_owned(), device_in(folder)?.1.copy()))
+    }
+
+    /// Puts it back. The folder's process must have ended.
+    ///
+    /// # Errors
+    /// When the folder cannot be written.
+    pub fn put_back(&self) -> io::Result<()> {
+        install(&self.0, &self.1)
+    }
 }
 
 /// Makes a service that has started in `folder` known to the checks.

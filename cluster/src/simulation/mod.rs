@@ -36,8 +36,8 @@ mod trace;
 #[cfg(test)]
 mod world;
 
+pub use folders::{Snapshot, disagreement, power_off, stall};
 pub(crate) use folders::{device_in, register};
-pub use folders::{disagreement, power_off, stall};
 pub use monitor::Monitor;
 #[cfg(test)]
 pub(crate) use runtime::Runtime;

@@ -2,14 +2,18 @@
 
 use std::time::SystemTime;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, anyhow, ensure};
 use chaos_check::history::{AUDITOR, Action, Outcome};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use rand::seq::SliceRandom as _;
 
-use super::model::{EXPIRING, IMPORTED, PLAIN, REPLICA, VERSIONED, version_register};
+use super::model::{
+    EXPIRING, IMPORTED, KEPT, PLAIN, REPLICA, VERSIONED, Version, version_register,
+};
+use super::settle::abort_uploads;
+use super::setup::QUOTA_BYTES;
 use super::workload::{Session, entries};
-use super::{ADMIN, Scenario, TIERS};
+use super::{ADMIN, DAY, HOUR, SLOW, Scenario, TIERS};
 use crate::client::{element, elements, request};
 use crate::plan::Item;
 use crate::world::drive::SimDrive;
@@ -38,6 +42,7 @@ impl Scenario {
                 )?;
                 self.list_versions(bucket).await?;
                 check_usage(bucket).await?;
+                check_paging(bucket).await?;
             }
             self.check_expiries().await?;
             for index in (0..TIERS.len()).filter(|_| self.plan.has(Item::TierMoves)) {
@@ -45,7 +50,7 @@ impl Scenario {
             }
             Ok(())
         };
-        self.until("listings, counters and tiers agree", check)
+        self.until_by(SLOW, "listings, counters and tiers agree", check)
             .await?;
         self.within(10, async || self.read_all(gateway).await).await
     }
@@ -126,6 +131,69 @@ impl Scenario {
             trace::mark(Item::Lifecycle);
         }
         Ok(())
+    }
+
+    /// The days of a noncurrent version begin when it is replaced, however old it is then.
+    pub(super) async fn replace_old_version(&self) -> Result<()> {
+        let is_kept =
+            |it: &&Version| it.write.bucket == VERSIONED && it.write.key.starts_with(KEPT);
+        let old = self.model.borrow().versions.iter().find(is_kept).cloned();
+        let applies = self.plan.has(Item::Lifecycle) && !self.plan.has(Item::SmallDrives);
+        let Some(old) = old.filter(|_| applies) else {
+            return Ok(());
+        };
+        self.idle(2 * DAY).await;
+        let session = Session::new(AUDITOR, Host::GATEWAY);
+        let replace = async || {
+            let (write, body) = self.prepare((VERSIONED, &old.write.key), &[100], false);
+            require(&self.write(session, &write, body, false).await?, &write.key)
+        };
+        self.within(30, replace).await?;
+        self.idle(2 * HOUR).await;
+        self.wait(8).await;
+        let outlasts = async || {
+            require(&self.read_version(session, &old).await?, &old.id)?;
+            // The history takes operations that meet in one instant for concurrent.
+            self.wait(1).await;
+            require(&self.delete_version(session, &old).await?, &old.id)
+        };
+        self.within(30, outlasts).await?;
+        self.rest().await
+    }
+
+    /// With one gateway at work, a quota admits exactly the bytes that fit.
+    pub(super) async fn check_quota(&self) -> Result<()> {
+        if !self.plan.has(Item::Quotas) || self.plan.has(Item::SmallDrives) {
+            return Ok(());
+        }
+        let probe = |method, number: usize| request(method, format_args!("{PLAIN}/probe-{number}"));
+        let is_exact = async || {
+            abort_uploads(Host::GATEWAY, PLAIN).await?;
+            self.wait(2).await;
+            let listing = request("GET", PLAIN).expect(Host::GATEWAY).await?;
+            let objects = entries(listing.text(), "Contents", |_| String::new());
+            let used = objects.iter().map(|object| object.length).sum();
+            let mut room = QUOTA_BYTES.saturating_sub(used) as usize;
+            // The small writes follow each other faster than a gateway reads the counters.
+            let mut lengths = vec![room + 1, room.saturating_sub(3000).max(1)];
+            lengths.extend([1000; 5]);
+            let mut result = Ok(());
+            for (number, len) in lengths.iter().copied().enumerate() {
+                let put = probe("PUT", number).body(vec![0; len]).send(Host::GATEWAY);
+                let code = put.await.map(|response| response.code().to_owned()).ok();
+                if code.as_deref() != Some(if len <= room { "" } else { "QuotaExceeded" }) {
+                    result = Err(anyhow!("{len} bytes get {code:?} with {room} free"));
+                    break;
+                }
+                room = room.checked_sub(len).unwrap_or(room);
+            }
+            for number in 0..lengths.len() {
+                probe("DELETE", number).expect(Host::GATEWAY).await?;
+            }
+            result
+        };
+        let exact = self.within(10, is_exact).await;
+        exact.context("a quota is not exact")
     }
 
     /// The destination of replication must have the current version of every replicated key.
@@ -211,6 +279,28 @@ async fn check_usage(bucket: &str) -> Result<()> {
     ensure!(
         counted == listed,
         "{bucket} lists {listed:?} versions, bytes and markers, but counts {usage}"
+    );
+    Ok(())
+}
+
+/// The pages of a listing must add up to the whole.
+async fn check_paging(bucket: &str) -> Result<()> {
+    let list = request("GET", bucket).query("list-type", "2");
+    let whole = list.clone().expect(Host::GATEWAY).await?;
+    let mut keys: Vec<String> = Vec::new();
+    loop {
+        let after = keys.last().map_or("-", String::as_str);
+        let page = list.clone().query("max-keys", "7");
+        let page = page.query("start-after", after);
+        let page = page.expect(Host::GATEWAY).await?;
+        keys.extend(elements(page.text(), "Key").into_iter().map(str::to_owned));
+        if element(page.text(), "IsTruncated") != "true" {
+            break;
+        }
+    }
+    ensure!(
+        keys == elements(whole.text(), "Key"),
+        "the pages of {bucket} list {keys:?}"
     );
     Ok(())
 }

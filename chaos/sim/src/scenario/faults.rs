@@ -5,19 +5,21 @@ use std::time::Duration;
 use anyhow::Result;
 use chaos_check::tier::Fault;
 use enfilade_cluster::simulation as metadata;
+use enfilade_storage_node::drive::DriveError;
+use enfilade_storage_node::drive::memory::Action;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use rand::Rng;
 use rand::seq::SliceRandom as _;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::{GRACE, MINUTE, SECOND, Scenario, TIERS};
+use super::{GATEWAYS, GRACE, MINUTE, SECOND, Scenario, TIERS};
 use crate::plan::Item;
 use crate::world::drive::SimDrive;
-use crate::world::network::Stall;
+use crate::world::network::{Noise, Stall};
 use crate::world::{Host, machine, trace};
 
-const FAULTS: [Item; 17] = [
+const FAULTS: [Item; 20] = [
     Item::PowerCut,
     Item::Restart,
     Item::LostReplies,
@@ -29,6 +31,9 @@ const FAULTS: [Item; 17] = [
     Item::HungDrive,
     Item::FullDrive,
     Item::LostDrive,
+    Item::FailedWrites,
+    Item::LostAnswers,
+    Item::CorruptLinks,
     Item::LostMetadata,
     Item::ClockJump,
     Item::WrongClock,
@@ -118,6 +123,12 @@ impl Scenario {
             Item::LostReplies | Item::LateReplies | Item::OneWayPartition => {
                 self.stall(fault, host, time).await;
             }
+            Item::LostAnswers => self.lose_answers(time / 4).await,
+            Item::CorruptLinks => {
+                self.occur(fault, format_args!("for {time:?}"));
+                let _noise = Noise::new();
+                sleep(time).await;
+            }
             Item::LostMetadata => self.lose_metadata().await?,
             Item::BadReads => self.misread(time).await,
             Item::Rollback => self.roll_back(time).await?,
@@ -182,6 +193,17 @@ impl Scenario {
         if fault == Item::LostReplies {
             stalls.into_iter().for_each(Stall::lose);
         }
+    }
+
+    /// The requests of a gateway take effect, and it never hears so.
+    async fn lose_answers(&self, time: Duration) {
+        let gateway = self.pick(&GATEWAYS);
+        self.occur(Item::LostAnswers, format_args!("{gateway} for {time:?}"));
+        let mut others = self.hosts();
+        others.retain(|other| *other != gateway);
+        let stalls = Vec::from_iter(others.into_iter().map(|from| Stall::new(from, gateway)));
+        sleep(time).await;
+        stalls.into_iter().for_each(Stall::lose);
     }
 
     /// Lets more than m enclosures return wrong bytes, for a time or until the faults end.
@@ -275,13 +297,22 @@ impl Scenario {
                 // After a minute, the node gives the drive up.
                 let time = 2 * time + MINUTE * u32::from(self.chance(10));
                 self.occur(fault, format_args!("{} for {time:?}", drive.id));
-                drive.hang(time).await;
+                let _hang = drive.hang();
+                sleep(time).await;
             }
             Item::FullDrive => {
                 self.occur(fault, format_args!("{} for {time:?}", drive.id));
                 drive.memory.set_capacity(0);
                 sleep(time).await;
                 drive.memory.set_capacity(drive.capacity);
+            }
+            Item::FailedWrites => {
+                let action = self.pick(&[Action::Write, Action::Sync]);
+                self.occur(fault, format_args!("{action:?} on {}", drive.id));
+                let error = DriveError::Io("an injected failure".to_owned());
+                drive.memory.fail(action, self.pick(&[0, 1, 2]), 1, error);
+                sleep(time).await;
+                drive.memory.mend();
             }
             Item::LostDrive => {
                 self.occur(fault, drive.id);
@@ -294,6 +325,7 @@ impl Scenario {
 
     /// Flips bits in some logs, or makes blocks of them unreadable.
     fn corrupt(&self, drive: &SimDrive) {
+        self.agenda.borrow_mut().rotten.insert(drive.id);
         // Damage in the last commit groups looks like a torn tail (PROTOCOLS 24).
         for (name, log) in drive.logs().into_iter().filter(|it| it.1.len() > 64 << 10) {
             let offset = self.dice().random_range(0..log.len() as u64 / 2);

@@ -1,10 +1,14 @@
 //! The course of a run: set-up, rounds of load and faults, and then the checks.
 
+mod attributes;
 mod audit;
 mod drills;
+mod endure;
 mod faults;
+mod fragments;
 mod model;
 mod nas;
+mod old_metadata;
 mod operator;
 mod ranges;
 mod recovery;
@@ -19,17 +23,18 @@ use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 use chaos_check::history::History;
 use chaos_check::tier::Tier;
 use enfilade_core::env::Env;
 use enfilade_host::credentials::Token;
-use futures::future::{try_join_all, try_join3};
+use futures::future::try_join3;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
 use tokio::time::{Instant, sleep};
 
+pub(crate) use self::model::EXPIRY;
 use self::model::Model;
 use self::operator::Agenda;
 use crate::client::Admin;
@@ -45,7 +50,7 @@ const DAY: Duration = Duration::from_secs(86_400);
 const GRACE: Duration = Duration::from_secs(11 * 60);
 
 /// The clients that work at once.
-const CLIENTS: u32 = 3;
+const CLIENTS: u32 = 6;
 
 /// The hosts of the first cluster that serve S3.
 const GATEWAYS: [Host; 3] = [Host::GATEWAY, Host(1), Host(2)];
@@ -56,18 +61,28 @@ const ADMIN: Admin = Admin(Host::GATEWAY);
 /// The names of the tiers.
 const TIERS: [&str; 2] = ["COLD", "DEEP"];
 
-/// A wait polls for so many seconds, jumps over idle time, and so on, until it fails.
-const WAITS: [(u32, Duration); 9] = [
+/// A wait polls for so many seconds, jumps over idle time, and so on, until its deadline.
+const WAITS: [(u32, Duration); 10] = [
     (6, GRACE),
     (8, GRACE),
-    (12, Duration::from_secs(49 * 3600)),
+    (12, HOUR),
     (20, GRACE),
+    (70, HOUR),
     (70, Duration::from_secs(25 * 3600)),
-    (20, Duration::from_secs(8 * 86_400)),
+    (20, Duration::from_secs(49 * 3600)),
     (20, Duration::from_secs(31 * 86_400)),
-    (70, Duration::from_secs(49 * 3600)),
+    (70, GRACE),
     (140, GRACE),
 ];
+
+/// The deadline of work that waits for a grace period, a retry or an hourly pass.
+const PROMPT: Duration = Duration::from_secs(3 * 3600);
+
+/// The deadline of work that waits for a daily pass, or for orphans to be two days old.
+const SLOW: Duration = Duration::from_secs(4 * 86_400);
+
+/// The deadline of garbage that only the reference check finds (PROTOCOLS 20).
+const MONTHLY: Duration = Duration::from_secs(35 * 86_400);
 
 /// The state of a run, which all its tasks share.
 pub(crate) struct Scenario {
@@ -118,7 +133,7 @@ impl Scenario {
         self.say("a round begins");
         self.is_disturbed.set(true);
         let end = Instant::now() + self.between(10 * SECOND..20 * SECOND);
-        let clients = try_join_all((0..CLIENTS).map(|client| self.work(client, end)));
+        let clients = self.work_all(&GATEWAYS, end);
         try_join3(clients, self.operate(end), self.disturb(end)).await?;
         self.is_disturbed.set(false);
         let idle = match self.plan.is_long {
@@ -136,6 +151,12 @@ impl Scenario {
             self.world.calm().await;
         }
         self.settle().await?;
+        self.check_fragments().await?;
+        self.lose_second_drive().await?;
+        self.drain_during_bad_reads().await?;
+        self.endure().await?;
+        self.check_quota().await?;
+        self.replace_old_version().await?;
         self.audit(Host::GATEWAY).await?;
         self.check_replicas().await?;
         self.drill().await?;
@@ -198,18 +219,33 @@ impl Scenario {
         }
     }
 
-    /// Waits until `check` passes, or fails with its last error.
+    /// Waits until `check` passes, for [`PROMPT`].
     async fn until<T>(&self, what: &str, check: impl AsyncFn() -> Result<T>) -> Result<T> {
+        self.until_by(PROMPT, what, check).await
+    }
+
+    /// Waits until `check` passes, or fails with its last error.
+    async fn until_by<T>(
+        &self,
+        deadline: Duration,
+        what: &str,
+        check: impl AsyncFn() -> Result<T>,
+    ) -> Result<T> {
         trace::note(format_args!("waiting until {what}"));
+        let mut jumped = Duration::ZERO;
         for (seconds, jump) in WAITS {
             match self.within(seconds, &check).await {
                 Ok(found) => return Ok(found),
                 Err(error) => trace::note(format_args!("not yet: {error:#}")),
             }
-            self.idle(jump).await;
+            if jumped + jump <= deadline {
+                jumped += jump;
+                self.idle(jump).await;
+            }
         }
         let last = self.within(60, &check).await;
-        last.map_err(|error| error.context(format!("it never happens that {what}")))
+        let deadline = humantime::format_duration(deadline);
+        last.with_context(|| format!("it does not happen within {deadline} that {what}"))
     }
 
     /// Polls until `check` passes, for some seconds of the processes' time.

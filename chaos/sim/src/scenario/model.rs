@@ -10,6 +10,7 @@ use std::time::{Duration, SystemTime};
 use bytes::Bytes;
 use chaos_check::history::{Action, Begun, Outcome, Value};
 
+use super::attributes::Attributes;
 use super::{DAY, HOUR, Scenario};
 use crate::plan::Item;
 
@@ -25,6 +26,12 @@ pub(super) const SOURCE: &str = "source";
 
 /// The keys under this prefix are written once, and expire after a day.
 pub(super) const EXPIRING: &str = "expiring/";
+
+/// The keys under this prefix are written once. Their noncurrent versions expire after a day.
+pub(super) const KEPT: &str = "a/kept-";
+
+/// The cause of the deletes that stand for expiries in the history.
+pub(crate) const EXPIRY: &str = "a lifecycle rule";
 
 /// The retention of a locked version.
 pub(super) const RETENTION: Duration = Duration::from_secs(3 * 86_400);
@@ -61,6 +68,7 @@ pub(super) struct Write {
     pub(super) value: Value,
     pub(super) bytes: Bytes,
     pub(super) lock: Lock,
+    pub(super) attributes: Attributes,
     /// The time before which a lifecycle rule must not delete the version.
     pub(super) life: Duration,
 }
@@ -148,7 +156,7 @@ impl Scenario {
 
     /// An expiry is a delete that may happen at any time after it is due.
     fn allow_expiry(&self, write: &Write, key: String, life: Duration) {
-        let why = "a lifecycle rule".to_owned();
+        let why = EXPIRY.to_owned();
         let (begun, action) = (write.begun.after(life - SKEW_MAX), Action::Delete { key });
         self.history
             .finish(begun, 0, action, Outcome::Unknown { why });

@@ -46,7 +46,11 @@ pub(super) struct Agenda {
     /// The drives that may lose data, and those of them that are gone for good.
     pub(super) victims: Vec<SimDrive>,
     pub(super) lost: BTreeSet<DriveId>,
+    /// The drives with corruption that nothing may have read yet.
+    pub(super) rotten: BTreeSet<DriveId>,
     pub(super) has_lost_metadata: bool,
+    /// Whether objects may have left the class that their writers named.
+    pub(super) has_converted: bool,
     /// The notes of all tier audits.
     pub(super) sweep_notes: String,
 }
@@ -167,6 +171,7 @@ impl Scenario {
             Item::Classes => {
                 let class =
                     json!({"class": self.pick(&[CLASS, "STANDARD"]), "all": self.chance(50)});
+                self.agenda.borrow_mut().has_converted |= class["all"] == true;
                 admin
                     .post(format_args!("buckets/{bucket}"), class.clone())
                     .await?;

@@ -58,6 +58,7 @@ impl Scenario {
         if !self.plan.has(Item::Restore) {
             return Ok(());
         }
+        let snapshots = self.snapshot_metadata()?;
         self.move_everything().await?;
         let newer = request("PUT", format_args!("{SCRATCH}/newer")).body(vec![1; 40_000]);
         self.within(30, async || newer.clone().expect(Host::GATEWAY).await)
@@ -67,6 +68,7 @@ impl Scenario {
             self.wait(8).await;
         }
         let rolls_forward = self.save_changes().await?;
+        self.set_metadata_back(&snapshots).await?;
         let (hosts, first) = (self.hosts(), rolls_forward.unwrap_or(Host(1)));
         join_all(hosts.iter().map(|host| self.world.power_off(*host))).await;
         self.occur(Item::Restore, first);
@@ -94,11 +96,11 @@ impl Scenario {
         self.audit(Host::GATEWAY).await
     }
 
-    /// For every other seed at level 3, waits until all changes are saved, and returns the leader
-    /// of the root group.
+    /// For half of the seeds, waits until all changes are saved, and returns the leader of the root
+    /// group.
     async fn save_changes(&self) -> Result<Option<Host>> {
         let saves = !ADMIN.get("status").await?["backups"]["changes_age_seconds"].is_null();
-        if !saves || self.plan.seed.is_multiple_of(2) {
+        if !self.plan.has(Item::OldMetadata) && (!saves || self.plan.seed.is_multiple_of(2)) {
             return Ok(None);
         }
         self.rest().await?;
@@ -121,6 +123,7 @@ impl Scenario {
             .await?;
         for bucket in self.buckets() {
             if self.plan.has(Item::Classes) {
+                self.agenda.borrow_mut().has_converted = true;
                 let path = format!("buckets/{bucket}");
                 let is_converted = ADMIN.get(&path).await?["class"] == CLASS;
                 let class = if is_converted { "STANDARD" } else { CLASS };

@@ -11,7 +11,7 @@ use super::model::{EXPIRING, LOCKED, Lock, RETENTION};
 use super::operator::has_succeeded;
 use super::setup::SMALL_DRIVE_BYTES;
 use super::workload::Session;
-use super::{ADMIN, DAY, GRACE, HOUR, Scenario, TIERS};
+use super::{ADMIN, DAY, GRACE, HOUR, MONTHLY, Scenario, TIERS};
 use crate::client::{Admin, element, elements, request};
 use crate::plan::Item;
 use crate::world::Host;
@@ -66,6 +66,9 @@ impl Scenario {
                 .await?;
         }
         self.finish_drain().await?;
+        if self.plan.has(Item::TierMoves) {
+            self.check_copies().await?;
+        }
         if self.plan.has(Item::TierLies) {
             self.repair_tiers(ADMIN, &TIERS).await?;
         }
@@ -199,6 +202,23 @@ impl Scenario {
         Ok(())
     }
 
+    /// Reads all confirmed copies before anything repairs them. A tier's lies excuse no damage.
+    async fn check_copies(&self) -> Result<()> {
+        self.until("the queues are empty", async || is_idle(ADMIN).await)
+            .await?;
+        for tier in TIERS {
+            let audit = async || {
+                ADMIN
+                    .post(format_args!("tiers/{tier}/audit"), json!({}))
+                    .await
+            };
+            let jobs = self.until("a tier can be audited", audit).await?;
+            has_succeeded(&self.await_job(ADMIN, &jobs["copies"]).await?)?;
+            self.await_job(ADMIN, &jobs["unreferenced"]).await?;
+        }
+        Ok(())
+    }
+
     /// Runs `tier audit --repair`.
     pub(super) async fn repair_tiers(&self, admin: Admin, tiers: &[&str]) -> Result<()> {
         for tier in tiers {
@@ -305,7 +325,8 @@ impl Scenario {
             }
             is_idle(Admin(gateway)).await
         };
-        self.until("all garbage is gone", is_empty).await
+        self.until_by(MONTHLY, "all garbage is gone", is_empty)
+            .await
     }
 }
 
@@ -315,7 +336,7 @@ fn garbage_is_gone(names: &[String]) -> Result<()> {
     Ok(())
 }
 
-async fn abort_uploads(gateway: Host, bucket: &str) -> Result<()> {
+pub(super) async fn abort_uploads(gateway: Host, bucket: &str) -> Result<()> {
     let uploads = request("GET", bucket)
         .query("uploads", "")
         .expect(gateway)

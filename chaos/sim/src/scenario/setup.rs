@@ -6,21 +6,24 @@ use anyhow::{Context as _, Result, ensure};
 use chaos_check::tier::Tier;
 use enfilade_core::api::level::Level;
 use enfilade_core::env::Env;
-use enfilade_core::testing::simulation::NEWEST_LEVEL;
+use enfilade_core::testing::simulation::{NEWEST_LEVEL, PAGE_LEN};
 use enfilade_host::credentials::Token;
 use futures::future::try_join;
 use serde_json::{Value, json};
 
 use super::drills::SCRATCH;
-use super::model::{EXPIRING, LOCKED, PLAIN, REPLICA, SOURCE, VERSIONED};
+use super::model::{EXPIRING, KEPT, LOCKED, PLAIN, REPLICA, SOURCE, VERSIONED};
 use super::{ADMIN, GATEWAYS, Scenario, TIERS};
-use crate::client::{Admin, PASSWORD, USER, request};
+use crate::client::{Admin, OTHER_USER, PASSWORD, USER, request};
 use crate::plan::{Item, Plan};
 use crate::world::process::Hardware;
 use crate::world::{Host, META_PORT, S3_PORT, trace};
 
 /// The storage class beside `STANDARD`.
 pub(super) const CLASS: &str = "MIRROR";
+
+/// The quota of the plain bucket.
+pub(super) const QUOTA_BYTES: u64 = 500 << 10;
 
 /// The port of the first tier.
 pub(super) const TIER_PORT: u16 = 8000;
@@ -126,7 +129,15 @@ impl Scenario {
         if self.plan.has(Item::RaiseLevel) {
             NEWEST_LEVEL.set(Level::SECOND);
         }
+        if self.plan.has(Item::ShortPages) {
+            PAGE_LEN.set(Some(self.pick(&[2, 3, 5])));
+            trace::mark(Item::ShortPages);
+        }
+        if self.plan.has(Item::WideProfile) {
+            trace::mark(Item::WideProfile);
+        }
         try_join(self.start_first(), self.start_second()).await?;
+        self.configure_access().await?;
         for bucket in self.buckets() {
             create_bucket(Host::GATEWAY, bucket, bucket != PLAIN).await?;
         }
@@ -179,6 +190,36 @@ impl Scenario {
         self.found(&[host], Admin(host), (2, 1), 3).await
     }
 
+    async fn configure_access(&self) -> Result<()> {
+        if self.plan.has(Item::Tls) {
+            ADMIN.post("tls", json!({"enabled": true})).await?;
+            let is_required = async || {
+                let tls = ADMIN.get("tls").await?;
+                ensure!(tls["mode"] == "required" && tls["phase"].is_null(), "{tls}");
+                Ok(())
+            };
+            self.within(60, is_required).await?;
+            trace::mark(Item::Tls);
+        }
+        if self.plan.has(Item::Users) {
+            let user = json!({
+                "name": OTHER_USER,
+                "access_key": OTHER_USER,
+                "secret_key": PASSWORD,
+            });
+            ADMIN.post("users", user).await?;
+            let holder = json!({"user": OTHER_USER});
+            ADMIN.post("policies/admin/attach", holder).await?;
+            for gateway in GATEWAYS {
+                let list = request("GET", "").signed_by(OTHER_USER);
+                self.within(10, async || list.clone().expect(gateway).await)
+                    .await?;
+            }
+            trace::mark(Item::Users);
+        }
+        Ok(())
+    }
+
     async fn configure_storage(&self) -> Result<()> {
         if self.plan.has(Item::Classes) {
             let profile = format!("1+{}", self.plan.profile.1);
@@ -198,7 +239,7 @@ impl Scenario {
             trace::mark(Item::Compression);
         }
         if self.plan.has(Item::Quotas) {
-            let quota = json!({"bucket": PLAIN, "bytes": 500 << 10, "objects": 1000});
+            let quota = json!({"bucket": PLAIN, "bytes": QUOTA_BYTES, "objects": 1000});
             ADMIN.post("quotas", quota).await?;
         }
         Ok(())
@@ -228,7 +269,7 @@ impl Scenario {
         Ok(())
     }
 
-    async fn configure_lifecycle(&self) -> Result<()> {
+    pub(super) async fn configure_lifecycle(&self) -> Result<()> {
         let rule = |prefix: &str, actions: &str| {
             let filter = format!("<Filter><Prefix>{prefix}</Prefix></Filter>");
             format!("<Rule>{filter}<Status>Enabled</Status>{actions}</Rule>")
@@ -237,6 +278,11 @@ impl Scenario {
             EXPIRING,
             "<Expiration><Days>1</Days></Expiration><NoncurrentVersionExpiration>\
              <NoncurrentDays>1</NoncurrentDays></NoncurrentVersionExpiration>",
+        );
+        rules += &rule(
+            KEPT,
+            "<NoncurrentVersionExpiration><NoncurrentDays>1</NoncurrentDays>\
+             </NoncurrentVersionExpiration>",
         );
         if self.plan.has(Item::TierMoves) {
             rules += &rule(

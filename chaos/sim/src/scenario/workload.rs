@@ -6,13 +6,14 @@ use anyhow::{Context as _, Result, bail, ensure};
 use bytes::Bytes;
 use chaos_check::body::{self, Body, Reading};
 use chaos_check::history::{Action, Entry, Outcome};
+use futures::future::try_join_all;
 use rand::Rng;
 use tokio::time::{Instant, sleep};
 
-use super::model::{EXPIRING, LOCKED, Lock, PLAIN, RETENTION, Version, Write};
-use super::setup::CLASS;
-use super::{DAY, GATEWAYS, SECOND, Scenario, ranges};
-use crate::client::{Request, Response, Silence, element, elements, request};
+use super::attributes::Attributes;
+use super::model::{EXPIRING, KEPT, LOCKED, Lock, PLAIN, RETENTION, Version, Write};
+use super::{CLIENTS, DAY, HOUR, MINUTE, SECOND, Scenario, ranges};
+use crate::client::{OTHER_USER, Request, Response, Silence, USER, element, elements, request};
 use crate::plan::Item;
 use crate::world::{Host, trace};
 
@@ -36,6 +37,7 @@ pub(super) struct Session {
     pub(super) client: u32,
     pub(super) gateway: Host,
     pub(super) pause: Duration,
+    user: &'static str,
 }
 
 /// The response to a request, or its outcome if it failed.
@@ -47,6 +49,7 @@ impl Session {
             client,
             gateway,
             pause: Duration::ZERO,
+            user: USER,
         }
     }
 
@@ -56,7 +59,8 @@ impl Session {
     }
 
     async fn send(self, request: Request) -> Result<Response, Silence> {
-        request.paced(self.pause).send(self.gateway).await
+        let request = request.paced(self.pause).signed_by(self.user);
+        request.send(self.gateway).await
     }
 
     fn classify(sent: Result<Response, Silence>, expected: &[&str]) -> Result<Attempt> {
@@ -109,11 +113,19 @@ pub(super) fn entries(xml: &str, kind: &str, name: impl Fn(&str) -> String) -> V
 }
 
 impl Scenario {
-    /// Works as one client until `end`.
-    pub(super) async fn work(&self, client: u32, end: Instant) -> Result<()> {
+    /// Lets all clients work through these gateways until `end`.
+    pub(super) async fn work_all(&self, gateways: &[Host], end: Instant) -> Result<()> {
+        let clients = (0..CLIENTS).map(|client| self.work(client, gateways, end));
+        try_join_all(clients).await.map(drop)
+    }
+
+    async fn work(&self, client: u32, gateways: &[Host], end: Instant) -> Result<()> {
         while Instant::now() < end {
-            let mut session = Session::new(client, self.pick(&GATEWAYS));
-            if self.plan.has(Item::SlowClient) && self.chance(10) {
+            let mut session = Session::new(client, self.pick(gateways));
+            if self.plan.has(Item::Users) && client.is_multiple_of(2) {
+                session.user = OTHER_USER;
+            }
+            if self.plan.has(Item::SlowClient) && self.is_disturbed.get() && self.chance(10) {
                 session.pause = self.between(SECOND / 10..SECOND);
                 trace::mark(Item::SlowClient);
             }
@@ -159,6 +171,7 @@ impl Scenario {
                 value,
                 bytes,
                 lock: Lock::None,
+                attributes: Attributes::default(),
                 life: 2 * DAY,
             },
             body,
@@ -183,10 +196,11 @@ impl Scenario {
         let key = match self.dice().random_range(0..10) {
             0 if self.plan.has(Item::Lifecycle) => format!("{EXPIRING}#"),
             // Objects that stay keep old volumes alive.
-            1 => "a/kept-#".to_owned(),
+            1 => format!("{KEPT}#"),
             _ => key.to_owned(),
         };
         let (mut write, body) = self.prepare((bucket, &key), &lengths, in_parts);
+        write.attributes = self.choose_attributes(write.begun.number);
         if bucket == LOCKED && self.chance(50) {
             (write.lock, write.life) = (Lock::Until(SystemTime::now() + RETENTION), RETENTION);
         } else if bucket == LOCKED && self.chance(30) {
@@ -198,15 +212,8 @@ impl Scenario {
     }
 
     /// Adds the headers of the features to the first request of a write.
-    fn decorate(&self, mut request: Request, write: &Write) -> Request {
-        if self.plan.has(Item::Encryption) && self.chance(50) {
-            request = request.header("x-amz-server-side-encryption", "AES256");
-            trace::mark(Item::Encryption);
-        }
-        if self.plan.has(Item::Classes) && self.is_disturbed.get() && self.chance(20) {
-            request = request.header("x-amz-storage-class", CLASS);
-            trace::mark(Item::Classes);
-        }
+    fn decorate(request: Request, write: &Write) -> Request {
+        let request = write.attributes.add_to(request);
         match write.lock {
             Lock::None => request,
             Lock::Hold => request.header("x-amz-object-lock-legal-hold", "ON"),
@@ -233,7 +240,7 @@ impl Scenario {
         );
         self.expect_write(write);
         let last = match body {
-            Body::Whole(bytes) => Ok(self.decorate(request("PUT", &key), write).body(bytes)),
+            Body::Whole(bytes) => Ok(Self::decorate(request("PUT", &key), write).body(bytes)),
             Body::Parts(parts) => self.upload(session, write, parts).await?,
         };
         let attempt = match last {
@@ -247,6 +254,13 @@ impl Scenario {
                 why: format!("a part: {outcome:?}"),
             }),
         };
+        if let Err(Outcome::Refused { why }) = &attempt {
+            let has_quota = write.bucket == PLAIN && self.plan.has(Item::Quotas);
+            let is_tight = self.plan.has(Item::SmallDrives) || self.plan.has(Item::FullDrive);
+            let is_excused = (has_quota || !why.contains("QuotaExceeded"))
+                && (is_tight || !why.contains("507 "));
+            ensure!(is_excused, "{key:?} was refused without a cause: {why}");
+        }
         if let Ok(response) = &attempt {
             let etag = [response.header("etag"), element(response.text(), "ETag")];
             ensure!(
@@ -288,7 +302,7 @@ impl Scenario {
         parts: Vec<Bytes>,
     ) -> Result<Result<Request, Outcome>> {
         let to = |method| request(method, format_args!("{}/{}", write.bucket, write.key));
-        let create = self.decorate(to("POST").query("uploads", ""), write);
+        let create = Self::decorate(to("POST").query("uploads", ""), write);
         let id = match session.attempt(create, &[]).await? {
             Ok(created) => element(created.text(), "UploadId").to_owned(),
             Err(outcome) => return Ok(Err(outcome)),
@@ -342,10 +356,52 @@ impl Scenario {
         let Some(version) = self.model.borrow().versions.get(index).cloned() else {
             return Ok(());
         };
+        if let Lock::Until(end) = version.write.lock
+            && self.chance(30)
+        {
+            return self.weaken_lock(session, &version, end).await;
+        }
         match version.is_covered && self.chance(50) {
             true => self.delete_version(session, &version).await.map(drop),
             false => self.read_version(session, &version).await.map(drop),
         }
+    }
+
+    /// Nobody can shorten a compliance retention, or change its mode.
+    async fn weaken_lock(
+        &self,
+        session: Session,
+        version: &Version,
+        end: SystemTime,
+    ) -> Result<()> {
+        let (mode, end) = self.pick(&[
+            ("COMPLIANCE", end - MINUTE),
+            ("GOVERNANCE", end),
+            ("GOVERNANCE", end + MINUTE),
+        ]);
+        let Write {
+            bucket, key, lock, ..
+        } = &version.write;
+        if lock.remaining() < HOUR {
+            return Ok(());
+        }
+        let until = humantime::format_rfc3339_seconds(end);
+        let put = request("PUT", format_args!("{bucket}/{key}"))
+            .query("retention", "")
+            .query("versionId", &version.id)
+            .header("x-amz-bypass-governance-retention", true)
+            .body(format!(
+                "<Retention><Mode>{mode}</Mode>\
+                 <RetainUntilDate>{until}</RetainUntilDate></Retention>"
+            ));
+        let refusals = ["AccessDenied", "NoSuchVersion", "NoSuchKey"];
+        let attempt = session.attempt(put, &refusals).await?;
+        ensure!(
+            !attempt.is_ok_and(|response| response.status.is_success()),
+            "the lock of {:?} was weakened to {mode} until {until}",
+            version.register()
+        );
+        Ok(())
     }
 
     pub(super) async fn delete_version(
@@ -462,6 +518,7 @@ impl Scenario {
         if let Some(response) = received {
             let model = self.model.borrow();
             let checked = ranges::check(&model, &key, range.as_deref(), response, sent.is_ok());
+            let checked = checked.and_then(|()| self.check_attributes(response, session.gateway));
             checked.with_context(|| format!("a read of {key:?} with the range {range:?}"))?;
         }
         let attempt = match sent {

@@ -45,6 +45,15 @@ struct State {
     misread: Mutex<BTreeMap<String, Vec<Misread>>>,
 }
 
+/// A fault that makes a drive hang.
+pub(crate) struct Hang(Arc<State>);
+
+impl Drop for Hang {
+    fn drop(&mut self) {
+        self.0.hangs.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
 /// Bytes of a log that read wrong while they are stored at this offset.
 struct Misread {
     offset: u64,
@@ -91,11 +100,10 @@ impl SimDrive {
         }
     }
 
-    /// Lets reads, writes and syncs block for a time.
-    pub(crate) async fn hang(&self, time: Duration) {
+    /// Lets reads, writes and syncs block until the result is dropped.
+    pub(crate) fn hang(&self) -> Hang {
         self.state.hangs.fetch_add(1, Ordering::Relaxed);
-        tokio::time::sleep(time).await;
-        self.state.hangs.fetch_sub(1, Ordering::Relaxed);
+        Hang(Arc::clone(&self.state))
     }
 
     /// Takes the drive out of its slot, or puts it back.

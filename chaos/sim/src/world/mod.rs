@@ -178,7 +178,7 @@ impl World {
             tokio::select! {
                 biased;
                 breach = self.watch(&process) => return Err(breach.into()),
-                () = process.run(stop) => {}
+                exit = process.run(stop) => exit?,
             }
             if process.is_enabled.get() {
                 sleep(RESTART_PAUSE).await;

@@ -11,6 +11,7 @@ use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
 use enfilade_net::simulated::{self, Link, Network, Pending, Port};
+use rand::Rng as _;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, ReadBuf};
 use tokio::runtime::Handle;
 use tokio::sync::{Mutex, mpsc};
@@ -18,7 +19,7 @@ use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
 use turmoil::net::{TcpListener, TcpStream};
 
-use super::{Host, S3_PORT, machine};
+use super::{Host, S3_PORT, SHARD_PORT, machine};
 
 /// The segments that a connection buffers.
 pub(super) const SEGMENTS: usize = 256;
@@ -26,6 +27,9 @@ pub(super) const SEGMENTS: usize = 256;
 /// The size of a segment. Those of S3 are small, so that a slow client holds its gateway back.
 const SEGMENT_BYTES: usize = 64 << 10;
 const S3_SEGMENT_BYTES: usize = 4 << 10;
+
+/// A segment of this size ends with fragments. Other messages rely on the checksums of TCP or TLS.
+const NOISY_BYTES: usize = 16 << 10;
 
 /// The time for which a closed connection is not reset.
 const LINGER: Duration = Duration::from_millis(100);
@@ -40,6 +44,8 @@ struct Links {
     /// How often the connections between two hosts were reset, with the lower host first.
     resets: BTreeMap<(Host, Host), u32>,
     waiting: Vec<Waker>,
+    /// The number of faults that corrupt the data port's traffic.
+    noises: u32,
 }
 
 thread_local! {
@@ -73,6 +79,32 @@ impl Drop for Stall {
             std::mem::take(&mut links.waiting)
         });
         waiting.into_iter().for_each(Waker::wake);
+    }
+}
+
+/// Flips bits in some large segments to and from data ports, until it is dropped.
+pub(crate) struct Noise(());
+
+impl Noise {
+    pub(crate) fn new() -> Self {
+        LINKS.with_borrow_mut(|links| links.noises += 1);
+        Self(())
+    }
+
+    /// The corrupt form of a segment, if it is hit.
+    fn hit(segment: &[u8]) -> Option<Vec<u8>> {
+        let is_noisy = LINKS.with_borrow(|links| links.noises > 0);
+        (is_noisy && segment.len() >= NOISY_BYTES && rand::rng().random_ratio(1, 4)).then(|| {
+            let mut corrupt = segment.to_vec();
+            corrupt[rand::rng().random_range(segment.len() / 2..segment.len())] ^= 0x10;
+            corrupt
+        })
+    }
+}
+
+impl Drop for Noise {
+    fn drop(&mut self) {
+        LINKS.with_borrow_mut(|links| links.noises -= 1);
     }
 }
 
@@ -155,6 +187,7 @@ struct Connection {
     /// The resets of its link when it was opened.
     resets: u32,
     segment: usize,
+    carries_fragments: bool,
 }
 
 impl Connection {
@@ -169,6 +202,7 @@ impl Connection {
                 S3_PORT => S3_SEGMENT_BYTES,
                 _ => SEGMENT_BYTES,
             },
+            carries_fragments: [local.port(), peer.port()].contains(&SHARD_PORT),
         }))
     }
 
@@ -239,7 +273,9 @@ impl AsyncWrite for Connection {
     ) -> Poll<io::Result<usize>> {
         self.check()?;
         let segment = &bytes[..bytes.len().min(self.segment)];
-        Pin::new(self.stream()).poll_write(cx, segment)
+        let corrupt = self.carries_fragments.then(|| Noise::hit(segment));
+        let corrupt = corrupt.flatten();
+        Pin::new(self.stream()).poll_write(cx, corrupt.as_deref().unwrap_or(segment))
     }
 
     fn poll_write_vectored(

@@ -3,7 +3,7 @@
 use std::cell::{Cell, RefCell};
 use std::path::PathBuf;
 
-use anyhow::Result;
+use anyhow::{Result, bail};
 use enfilade_host::credentials::{RootCredentials, Token};
 use enfilade_host::settings::NodeConfig;
 use enfilade_storage_node::agent::DriveSpec;
@@ -57,29 +57,31 @@ impl Process {
             "admin": {"listen": host.port(ADMIN_PORT)},
             "limits": {"memory": "1 GiB"},
         });
+        let drive = |slot| {
+            let number = u16::from(host.0) << 8 | slot;
+            let folder = folder.join(format!("{slot}"));
+            SimDrive::new(token.cluster, number, hardware.capacity, folder)
+        };
+        let drives: Vec<_> = (0..hardware.drives).map(drive).collect::<Result<_>>()?;
         let mut roles = Vec::new();
         if hardware.drives > 0 {
             roles.extend(["meta", "node"]);
             config["enclosure"] = json!(host.0);
             config["meta"] = json!({"listen": host.port(META_PORT), "folder": folder.join("meta")});
-            config["node"] = json!({"listen": host.port(SHARD_PORT)});
+            // The process finds saved changes there. It is given the drives themselves in `run`.
+            let listed = |drive: &SimDrive| json!({"folder": drive.folder, "uuid": drive.id});
+            let listed = Vec::from_iter(drives.iter().map(listed));
+            config["node"] = json!({"listen": host.port(SHARD_PORT), "drives": listed});
         }
         if hardware.has_gateway {
             roles.push("gateway");
             config["gateway"] = json!({"listen": host.port(S3_PORT)});
         }
         config["roles"] = json!(roles);
-        let drive = |slot| {
-            let (number, folder) = (
-                u16::from(host.0) << 8 | slot,
-                folder.join(format!("{slot}")),
-            );
-            SimDrive::new(token.cluster, number, hardware.capacity, folder)
-        };
         Ok(Self {
             host,
             config: serde_json::from_value(config)?,
-            drives: (0..hardware.drives).map(drive).collect::<Result<_>>()?,
+            drives,
             stop: RefCell::default(),
             is_enabled: Cell::new(false),
             silence: RefCell::default(),
@@ -94,15 +96,18 @@ impl Process {
         self.stop.borrow().is_some()
     }
 
-    /// Runs the process until it exits.
-    pub(super) async fn run(&self, stop: CancellationToken) {
+    /// Runs the process until it exits. Fails unless it was asked to, or has missed a restore.
+    pub(super) async fn run(&self, stop: CancellationToken) -> Result<()> {
         let spec =
             |(slot, drive): (u32, &SimDrive)| DriveSpec::memory(drive.id, slot, &drive.plugged());
         let specs = (0..).zip(&self.drives).map(spec).collect();
-        let exit = Box::pin(enfilade::simulation::node(self.config.clone(), specs, stop)).await;
+        let node = enfilade::simulation::node(self.config.clone(), specs, stop.clone());
+        let exit = Box::pin(node).await.map_err(|error| format!("{error:#}"));
+        trace::note(format_args!("the process exits: {exit:?}"));
         match exit {
-            Ok(()) => trace::note("the process exits"),
-            Err(error) => trace::note(format_args!("the process exits: {error:#}")),
+            Ok(()) if stop.is_cancelled() => Ok(()),
+            Err(error) if error.contains("restart this process to rejoin") => Ok(()),
+            exit => bail!("{} exits unexpectedly: {exit:?}", self.host),
         }
     }
 }

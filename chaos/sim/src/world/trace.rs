@@ -2,7 +2,7 @@
 //! seed give the same lines.
 //!
 //! The product logs where something unusual happens, so each of its log statements also counts as
-//! a rare branch.
+//! a rare branch. Those with the target [`GUARD`] count too, and add no line.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{Debug, Display, Write as _};
@@ -16,6 +16,9 @@ use tracing::{Event, Level, Metadata, Subscriber};
 
 use super::machine;
 use crate::plan::Item;
+
+/// The target of the statements that mark a refused erasure or a failed checksum.
+pub(crate) const GUARD: &str = "guard";
 
 struct Trace {
     lines: String,
@@ -75,11 +78,12 @@ struct Log;
 impl Subscriber for Log {
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
         let is_ours = metadata.target().starts_with("enfilade");
-        is_ours && metadata.is_event() && *metadata.level() <= Level::DEBUG
+        let is_wanted = is_ours && *metadata.level() <= Level::DEBUG;
+        metadata.is_event() && (is_wanted || metadata.target() == GUARD)
     }
 
     fn max_level_hint(&self) -> Option<LevelFilter> {
-        Some(LevelFilter::DEBUG)
+        Some(LevelFilter::TRACE)
     }
 
     fn event(&self, event: &Event<'_>) {
@@ -91,7 +95,9 @@ impl Subscriber for Log {
             };
         });
         let source = event.metadata();
-        note(format_args!("{} {message}{fields}", source.level()));
+        if source.target() != GUARD {
+            note(format_args!("{} {message}{fields}", source.level()));
+        }
         let place = format!(
             "{}:{}",
             source.file().unwrap_or_default(),
