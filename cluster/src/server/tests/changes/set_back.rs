@@ -1,8 +1,8 @@
 //! Replicas that have gone back in time (PROTOCOLS 9).
 
-use super::super::harness::put;
 use super::*;
 use crate::server::read::report;
+use crate::server::tests::harness::put;
 
 const ADVICE: &str = "enfilade meta restore --latest";
 
