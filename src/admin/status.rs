@@ -36,7 +36,7 @@ use enfilade_core::api::root::{LedgerRow, RootView};
 use enfilade_placement::health::{Survival, survival};
 use enfilade_placement::replicas::tolerates;
 use enfilade_placement::{
-    Drive, DriveState, EnclosureId, EnclosureState, PartitionId, Topology, Volume,
+    Drive, DriveId, DriveState, EnclosureId, EnclosureState, PartitionId, Topology, Volume,
 };
 
 use self::classes::ClassReview;
@@ -85,6 +85,19 @@ impl Facts {
     /// Parses the storage classes and pools. `None` until the cluster is bootstrapped.
     pub(crate) fn catalog(&self) -> Option<ClassCatalog> {
         Some(ClassCatalog::new(&self.documents, self.view.profile?))
+    }
+
+    /// Whether a stripe does not decode, and one of these drives may still have the log of a shard
+    /// that was rebuilt without it (PROTOCOLS 21).
+    pub(crate) fn may_hold_last_fragments(&self, is_meant: impl Fn(DriveId) -> bool) -> bool {
+        let topology = &self.view.topology;
+        let is_empty = |id: DriveId| {
+            let mut beats = self.reports.iter().map(|report| &report.beat);
+            beats.any(|beat| beat.drive == id && beat.state.is_served() && beat.logs == 0)
+        };
+        let mut drives = topology.drives.values().filter(|drive| is_meant(drive.id));
+        drives.any(|drive| drive.state != DriveState::Replaced && !is_empty(drive.id))
+            && Stripes::of(topology, &self.ledger_volumes, &self.ledger).unreadable > 0
     }
 
     /// The least `m` of the cluster's profile and of all volumes.

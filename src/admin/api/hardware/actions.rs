@@ -83,11 +83,17 @@ pub(super) fn removal_blockers(facts: &Facts, subject: Subject) -> Vec<String> {
         }
     }
     let shards = facts.tally.shards_on(ours);
+    let name = match subject {
+        Subject::Drive(id) => format!("drive {id}"),
+        Subject::Enclosure(id) => format!("enclosure {id}"),
+    };
+    if shards == 0 && facts.may_hold_last_fragments(ours) {
+        reasons.push(format!(
+            "{name} may hold the last fragments of unreadable objects: wait until they are \
+             repaired, delete them, or give its data up with `enfilade drive fail --force`"
+        ));
+    }
     if shards > 0 {
-        let name = match subject {
-            Subject::Drive(id) => format!("drive {id}"),
-            Subject::Enclosure(id) => format!("enclosure {id}"),
-        };
         let shards = counted(shards, "shard", "shards");
         let step = next_step("drain it first");
         reasons.push(format!("{name} still holds {shards}: {step}"));
