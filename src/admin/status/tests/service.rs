@@ -158,8 +158,9 @@ fn corrupt_fragments_of_one_stripe_add_up_with_absent_members() {
         let (all, left) = (status.volumes, status.tolerance_left.unwrap().m);
         let found = (all.unreadable, all.partly_unreadable, all.in_doubt, left);
         assert_eq!(found, expected, "{absent} {:?}", facts.ledger);
-        assert_eq!(facts.may_hold_last_fragments(|_| true), expected.1 > 0);
-        assert!(!facts.may_hold_last_fragments(|_| false));
+        let gathered = with_volume(&facts, &[]);
+        assert_eq!(gathered.may_hold_last_fragments(|_| true), expected.1 > 0);
+        assert!(!gathered.may_hold_last_fragments(|_| false));
         let classes = [all.whole, all.degraded, all.at_risk, all.unreadable];
         assert_eq!(classes.iter().sum::<usize>(), all.total);
         assert!(all.at_risk >= all.partly_unreadable, "{all:?}");
