@@ -40,7 +40,8 @@ fn what_was_acked_survives_power_cuts() {
 #[test]
 fn metadata_that_is_not_synced_is_found_to_be_lost() {
     if require("fuse") {
-        finds("/meta/", "lost ack:", "read no object, though");
+        // This covers `meta-backups`: with its saved changes, the cluster would refuse to start.
+        finds("/meta", "lost ack:", "read no object, though");
     }
 }
 
