@@ -49,9 +49,10 @@ async fn resume(cluster: Cluster, _: Json<MoveRequest>) -> Reply<MoveResponse> {
 
 /// Pauses moves and cancels those that are still copying. Repairs continue.
 async fn cancel(cluster: Cluster, _: Json<MoveRequest>) -> Reply<MoveResponse> {
-    let facts = cluster.facts().await?;
+    // The pause comes first: a move that began in between would stay, paused.
     cluster.submit(RootCommand::PauseMoves(true)).await?;
-    let intents = facts.view.moves.intents.iter();
+    let view = cluster.view().await?;
+    let intents = view.moves.intents.iter();
     let ids: Vec<_> = intents
         .filter(|one| one.stage == Stage::Make && one.reason != Reason::Repair)
         .map(|one| one.id)

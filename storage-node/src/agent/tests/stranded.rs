@@ -1,7 +1,8 @@
 //! Moves and rebuilds of shards with stripes that do not decode (PROTOCOLS 21).
 
 use enfilade_core::api::command::{Conditions, KeyOp};
-use enfilade_core::api::moves::Reason;
+use enfilade_core::api::level::Level;
+use enfilade_core::api::moves::{Reason, Subject};
 use enfilade_core::api::record::Layout;
 use enfilade_core::api::root::{LedgerRange, RootCommand};
 use enfilade_core::testing::{check, until};
@@ -61,8 +62,9 @@ async fn a_shard_stays_on_its_drive_until_its_stripe_decodes_or_is_deleted_or_gi
 async fn a_move_that_cannot_end_copies_nothing() {
     let (ward, written) = sealed().await;
     let blob = written[0].0.id;
+    // All rot before any is read, or repair mends the first from the others.
+    (0..3).for_each(|member| ward.rot(member, blob, 4));
     for member in 0..3 {
-        ward.rot(member, blob, 4);
         ward.read(member, blob, 4).await.unwrap_err();
     }
     until("all are listed", || async {
@@ -98,6 +100,15 @@ async fn a_stripe_that_a_shard_lacks_anyway_holds_up_no_drain() {
 
 #[tokio::test(start_paused = true)]
 async fn a_rebuild_leaves_out_what_does_not_decode_and_the_returning_drive_supplies_it() {
+    rebuild_and_return(false).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_returning_drive_supplies_its_fragments_even_if_it_is_being_drained() {
+    rebuild_and_return(true).await;
+}
+
+async fn rebuild_and_return(is_drained: bool) {
     let (mut ward, written) = sealed().await;
     let (blob, members) = &written[0];
     let drive = ward.stations[&2].drive.clone();
@@ -112,6 +123,12 @@ async fn a_rebuild_leaves_out_what_does_not_decode_and_the_returning_drive_suppl
     // All that was to be rebuilt in one step with it.
     assert_eq!(rows, [ward.row(1, LedgerRange::stripes(blob.id, 0..=4))]);
 
+    if is_drained {
+        let to = Level::FOURTH;
+        root(&ward.metadata, RootCommand::RaiseLevel { to }).await;
+        let subject = Subject::Drive(DriveId::new(2));
+        root(&ward.metadata, RootCommand::Drain { subject, on: true }).await;
+    }
     let station = open(&ward.metadata, &ward.nodes, 2, drive).await;
     ward.stations.insert(2, station);
     let (drive, state) = (DriveId::new(2), DriveState::Healthy);

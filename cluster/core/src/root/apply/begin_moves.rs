@@ -2,6 +2,7 @@
 
 use enfilade_placement::{DriveId, DriveState, EnclosureState, IntentId, Volume};
 
+use crate::api::level::Level;
 use crate::api::moves::{Intent, MoveOrder, Reason, Stage, may_move};
 use crate::api::root::RootReply;
 use crate::root::keys::{self, Kind};
@@ -59,8 +60,8 @@ fn fit(state: &State<'_, '_>, order: &MoveOrder) -> Result<Option<Option<DriveId
         return Ok(None);
     };
     let current = may_move(&volume) && from == order.from;
-    let new = volume.member_of(order.to).is_none() && state.takes_volumes(order.to)?;
-    if !current || !new {
+    let new = volume.member_of(order.to).is_none() && is_target(state, order)?;
+    if !current || !new || is_paused(state, order) {
         return Ok(None);
     }
     let span = keys::intents_of_volume(order.volume);
@@ -81,6 +82,23 @@ fn fit(state: &State<'_, '_>, order: &MoveOrder) -> Result<Option<Option<DriveId
         one.to == order.to || (one.member == order.member && !over)
     };
     Ok((!intents.iter().any(taken)).then_some(from))
+}
+
+/// Whether the order's drive may take the shard. A draining one takes a member back that lacks
+/// fragments: it may hold the last ones (PROTOCOLS 21).
+fn is_target(state: &State<'_, '_>, order: &MoveOrder) -> Result<bool, ApplyError> {
+    if state.takes_volumes(order.to)? {
+        return Ok(true);
+    }
+    Ok(state.head.level >= Level::FOURTH
+        && order.reason == Reason::Spread
+        && is_there(state, order.to)?
+        && !ledger::fragments(state, order.volume, order.member)?.is_empty())
+}
+
+/// Whether the order was overtaken by a pause. Its intent would outlast `rebalance cancel`.
+fn is_paused(state: &State<'_, '_>, order: &MoveOrder) -> bool {
+    state.head.level >= Level::FOURTH && state.head.moves_paused && order.reason != Reason::Repair
 }
 
 /// Whether a drive's data is believed to be available.

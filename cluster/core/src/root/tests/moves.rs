@@ -2,6 +2,7 @@
 
 use enfilade_placement::{BlobId, DriveId, DriveState, EnclosureId, EnclosureState, Epoch, Volume};
 
+use crate::api::level::Level;
 use crate::api::moves::{Flip, Intent, MoveOrder, Reason, Stage, Subject};
 use crate::api::root::{LedgerRange, LedgerRow, RootCommand, RootRefusal, RootReply};
 use crate::root::read;
@@ -277,6 +278,56 @@ fn what_is_to_be_emptied_takes_no_volumes() {
         on: true,
     });
     assert!(matches!(unknown, Err(RootRefusal::NotFound(_))));
+}
+
+fn at_level(to: Level) -> Root {
+    let mut root = Root::with_drives();
+    root.command(RootCommand::RaiseLevel { to }).unwrap();
+    root
+}
+
+#[test]
+fn from_level_4_only_a_repair_begins_after_a_pause() {
+    for (level, count) in [(Level::THIRD, 1), (Level::FOURTH, 0)] {
+        for reason in [Reason::Drain, Reason::Spread, Reason::Rebalance] {
+            let mut root = at_level(level);
+            let volume = root.sealed();
+            root.command(RootCommand::PauseMoves(true)).unwrap();
+            let late = RootCommand::BeginMoves(vec![order(&volume, 2, 6, reason)]);
+            let envelope = root.envelope(late);
+            root.apply(&envelope).unwrap();
+            assert_eq!(root.view().moves.intents.len(), count, "{reason:?}");
+            set_drive(&mut root, 1, DriveState::Gone);
+            let repair = order(&volume, 0, 2, Reason::Repair);
+            assert_eq!(begin(&mut root, vec![repair]).len(), 1);
+        }
+    }
+}
+
+#[test]
+fn from_level_4_a_draining_drive_takes_back_only_a_member_that_lacks_fragments() {
+    for level in [Level::THIRD, Level::FOURTH] {
+        let mut root = at_level(level);
+        let volume = root.sealed();
+        let subject = Subject::Drive(DriveId::new(6));
+        root.command(RootCommand::Drain { subject, on: true })
+            .unwrap();
+        let back = order(&volume, 2, 6, Reason::Spread);
+        assert!(begin_none(&mut root, &back));
+        let lacks = LedgerRow {
+            volume: volume.id,
+            member: 2,
+            what: LedgerRange::stripes(BlobId::new(1), 0..=0),
+        };
+        root.command(RootCommand::ReportFaults(vec![lacks]))
+            .unwrap();
+        let planned = order(&volume, 2, 6, Reason::Rebalance);
+        assert!(begin_none(&mut root, &planned));
+        match level {
+            Level::THIRD => assert!(begin_none(&mut root, &back)),
+            _ => assert_eq!(begin(&mut root, vec![back]).len(), 1),
+        }
+    }
 }
 
 #[test]
