@@ -2,6 +2,7 @@
 //! entry was lost for any reason.
 
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use crate::agent::{Context, moves};
 use crate::engine::{Engine, ShardKey};
@@ -12,12 +13,14 @@ pub(crate) async fn check(context: Arc<Context>, engine: Weak<Engine>) {
     let env = &context.node.host().env;
     let period = context.node.host().settings.reference_period;
     let mut after: Option<ShardKey> = None;
+    let mut due = context.now();
     loop {
         let Some(keys) = engine.upgrade().map(|engine| keys(&engine)) else {
             return;
         };
         let share = u32::try_from(keys.len()).unwrap_or(u32::MAX).max(1);
-        if !context.pause(period / share).await {
+        due = next_due(due, context.now(), period, share);
+        if !context.pause(due.saturating_sub(context.now())).await {
             return;
         }
         let Some(engine) = engine.upgrade().filter(|e| e.failure().is_none()) else {
@@ -46,9 +49,31 @@ pub(crate) async fn check(context: Arc<Context>, engine: Weak<Engine>) {
     }
 }
 
+/// When the next of `count` shards is due. Time lost to slow checks or to a suspended host is made
+/// up, for at most one period.
+fn next_due(last: Duration, now: Duration, period: Duration, count: u32) -> Duration {
+    last.max(now.saturating_sub(period)) + period / count
+}
+
 /// The shards of a drive, sorted.
 fn keys(engine: &Engine) -> Vec<ShardKey> {
     let mut keys: Vec<ShardKey> = engine.shards().iter().map(|shard| shard.key).collect();
     keys.sort_unstable();
     keys
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_delay_is_made_up_but_no_shard_is_checked_twice_for_it() {
+        let period = Duration::from_secs(100);
+        for (late, checks) in [(5, 0), (35, 3), (100, 10), (5000, 10)] {
+            let now = Duration::from_secs(late);
+            let next = |last: &Duration| Some(next_due(*last, now, period, 10));
+            let times = std::iter::successors(next(&Duration::ZERO), next);
+            assert_eq!(times.take_while(|due| *due <= now).count(), checks);
+        }
+    }
 }
