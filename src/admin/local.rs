@@ -1,5 +1,6 @@
 //! The drives that this process serves: which devices they are on, and what they will free.
 
+mod doubts;
 mod reclaim;
 
 use std::collections::BTreeMap;
@@ -85,6 +86,8 @@ impl LocalDrives {
         );
         let all = engines.iter().map(|(_, engine)| engine);
         reclaimable.refresh(metadata, view, all).await;
+        let nodes = self.nodes();
+        let metadata_folder = self.metadata_folder.get().cloned();
         let drives = env::spawn_blocking(move || {
             let describe = |(enclosure, engine): (EnclosureId, Arc<Engine>)| LocalDrive {
                 id: engine.id(),
@@ -97,10 +100,14 @@ impl LocalDrives {
                 backups: engine.backup_bytes(),
                 folder: folder(&engine).map(|path| path.to_string_lossy().into_owned()),
             };
-            engines.into_iter().map(describe).collect()
+            let mut doubts = Vec::from_iter(nodes.iter().flat_map(|node| doubts::of_node(node)));
+            if let Some((node, folder)) = nodes.first().zip(metadata_folder) {
+                doubts.extend(doubts::of_metadata(node.identity().enclosure, &folder));
+            }
+            (engines.into_iter().map(describe).collect(), doubts)
         });
         match drives.await {
-            Ok(drives) => LocalReport {
+            Ok((drives, doubts)) => LocalReport {
                 machine: machine(),
                 host: Some(host_name()),
                 config: self
@@ -109,6 +116,7 @@ impl LocalDrives {
                     .and_then(|it| Some(it.to_str()?.to_owned())),
                 enclosures,
                 drives,
+                doubts,
                 ..LocalReport::default()
             },
             Err(_) => LocalReport::default(),

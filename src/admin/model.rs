@@ -19,7 +19,7 @@ pub use self::buckets::{bucket_settings, extents, import, nas, replication, surv
 pub use self::cluster::roles::{MetaDevice, RoleLevel, Upgrade};
 pub use self::cluster::{directory, doctor, events, inline, jobs, join, keyring, recovery};
 pub use self::hardware::local::{
-    FileSystem, LocalDrive, LocalQuery, LocalReport, Space, UnreachablePort,
+    FileSystem, LocalDoubt, LocalDrive, LocalQuery, LocalReport, Space, UnreachablePort,
 };
 pub use self::hardware::moves::{
     Blocked, BlockedCause, Drain, Durability, Move, MoveRequest, MoveResponse, Moves, Plan,

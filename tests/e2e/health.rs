@@ -63,6 +63,18 @@ async fn space_follows_writes_and_deletes_and_one_device_limits_durability() {
     let warnings = status["warnings"].to_string();
     assert!(warnings.contains("6 drives share 1 device"), "{warnings}");
     await_text(&cluster, "/metrics", "durability_nines 1.96\n").await;
+
+    // What a drive keeps in doubt is named, until the operator deletes it.
+    let aside = folder(&cluster, 1, 0).join("set-aside");
+    let is_named = async || {
+        let warnings = cluster.status().await["warnings"].to_string();
+        warnings.contains("keeps 1 shard log without a valid head")
+    };
+    std::fs::create_dir(&aside).unwrap();
+    std::fs::write(aside.join("1-0.log"), "records").unwrap();
+    eventually(is_named).await;
+    std::fs::remove_dir_all(&aside).unwrap();
+    assert!(!is_named().await);
     cluster.stop().await;
 }
 

@@ -18,7 +18,7 @@ use tokio::time::timeout;
 use super::ports;
 use crate::client::AdminClient;
 use crate::local::{self, LocalDrives};
-use crate::model::{LocalDrive, LocalQuery, LocalReport, UnreachablePort};
+use crate::model::{LocalDoubt, LocalDrive, LocalQuery, LocalReport, UnreachablePort};
 
 /// The time that processes have for their reports; it includes their own probes.
 const REPORT_TIMEOUT: Duration = Duration::from_millis(2500);
@@ -41,6 +41,8 @@ pub(crate) struct Inspection {
     pub(crate) unreachable: Vec<UnreachablePort>,
     /// An error of each remote that is failing for some gateway, by name.
     pub(crate) remote_faults: BTreeMap<String, String>,
+    /// The doubts of each enclosure that answered this time.
+    doubts: BTreeMap<EnclosureId, Vec<LocalDoubt>>,
 }
 
 impl Inspection {
@@ -68,6 +70,13 @@ impl Inspection {
         Hardware::new(machines, devices)
     }
 
+    /// The doubts that make the cluster unhealthy, or the others.
+    pub(super) fn doubts(&self, are_faults: bool) -> impl Iterator<Item = String> {
+        let all = self.doubts.values().flatten();
+        let wanted = all.filter(move |doubt| doubt.is_fault == are_faults);
+        wanted.map(|doubt| doubt.text.clone())
+    }
+
     /// Adds the report of the process at the admin address of enclosure `id`.
     fn add(&mut self, id: EnclosureId, report: &LocalReport) {
         // An address such as 127.0.0.1 leads to another process than the one that registered it.
@@ -86,6 +95,8 @@ impl Inspection {
             let fault = format!("{fault} (on enclosure {id})");
             self.remote_faults.entry(name.clone()).or_insert(fault);
         }
+        let doubts = report.doubts.iter().filter(|one| one.enclosure == id.get());
+        self.doubts.insert(id, doubts.cloned().collect());
         let served = self.served.entry(id).or_default();
         for drive in report.drives.iter().filter(|d| d.enclosure == id.get()) {
             served.insert(drive.id);
@@ -157,6 +168,7 @@ impl Inspector {
         forget_removed(&mut last, &view.topology);
         (last.served, last.unreachable) = (BTreeMap::new(), unreachable);
         last.remote_faults.clear();
+        last.doubts.clear();
         // A node on loopback is on this machine, even if it is too busy or too old to say so.
         for one in remote.iter().filter(|one| is_loopback(&one.shard_address)) {
             last.machines.entry(one.id).or_insert_with(local::machine);

@@ -70,6 +70,7 @@ pub(super) fn reasons(
     reasons.extend(status.meta_devices.iter().flat_map(device_reasons));
     reasons.extend(status.wrong_clocks.iter().map(super::clocks::reason));
     reasons.extend(data_reasons(status));
+    reasons.extend(facts.inspection.doubts(true));
     reasons.extend(restore_check::reason(&facts.documents, view));
     reasons
 }
@@ -319,6 +320,7 @@ pub(super) fn warnings(
         ));
     }
     warnings.extend(facts.inventory.shared_parts(&facts.view.topology));
+    warnings.extend(facts.inspection.doubts(false));
     warnings.extend(tight_devices(status));
     warnings.extend(durability_warnings(status, facts));
     for group in &status.groups {

@@ -9,6 +9,7 @@ use enfilade_placement::{DriveId, Volume, VolumeId, VolumeState};
 
 use super::Context;
 use crate::engine::{Engine, ShardKey, ShardStats};
+use crate::server::doubts::Doubt;
 
 /// Fences shards as soon as their volume starts sealing, and reports each fence to the root group.
 pub(super) async fn follow(context: Arc<Context>) {
@@ -140,6 +141,9 @@ async fn reconcile_once(context: &Context, later: &mut RecheckTimes, left: &mut 
         context.claims.note_member(drive, shard.key, restored);
         context.claims.note_left(engine.id(), shard.key, false);
         left.remove(&(engine.id(), shard.key));
+        let node = &context.node;
+        node.doubt(drive, shard.key, Doubt::Left, false);
+        node.doubt(drive, shard.key, Doubt::UnknownVolume, volume.is_none());
         if settle(context, &engine, &shard, volume).await {
             let again = now + context.node.host().settings.orphan_interval;
             later.insert((engine.id(), shard.key), again);

@@ -43,6 +43,7 @@ use crate::drive::memory::{Action, MemoryDrive};
 use crate::drive::superblock::{self, Superblock};
 use crate::host::Host;
 use crate::server::Identity;
+use crate::server::doubts::Doubt;
 use crate::settings::Settings;
 
 const CLUSTER: ClusterId = ClusterId::new(77);
@@ -369,6 +370,9 @@ async fn an_unknown_volume_is_asked_for_and_never_dropped() {
     let asked = rig.root.asked();
     eventually(async || rig.root.asked() > asked + 2).await;
     assert_eq!(rig.stripes(0, 1).await, [(0, 3)]);
+    let doubts = |engine: &Arc<Engine>| rig.node.doubts(engine);
+    let is_reported = |engine: &Arc<Engine>| doubts(engine).contains_key(&Doubt::UnknownVolume);
+    eventually(async || rig.node.engines().iter().any(is_reported)).await;
 }
 
 #[tokio::test(start_paused = true)]

@@ -54,7 +54,7 @@ pub use self::compact::{CompactError, CompactionStats};
 pub use self::health::missing_logs::MissingLog;
 pub(crate) use self::health::probe::Probe;
 pub use self::index::{Index, MemoryIndex};
-pub use self::open::EngineOpenError;
+pub use self::open::{EngineOpenError, SET_ASIDE};
 pub use self::operations::{Admission, Append, Orphan};
 pub use self::read::{Blocks, RECENT_MEMORY};
 pub use self::reindex::ReindexStats;

@@ -23,7 +23,7 @@ use crate::drive::{Drive, DriveError, DriveFile, Open, read_up_to};
 use crate::host::{Budget, Host};
 
 /// Quarantine directory for logs without a valid head.
-const SET_ASIDE: &str = "set-aside";
+pub const SET_ASIDE: &str = "set-aside";
 
 /// Descriptors that a drive always holds: its lock and folders, and those of its index.
 const FIXED_FILES: usize = 10;
@@ -95,6 +95,7 @@ impl Engine {
         drive.sync_folder(SHARDS)?;
         let rows = Rows(index.as_ref());
         let base = rows.clock()?;
+        let is_index_new = rows.logs()?.is_empty();
         let changes = Arc::default();
         let (mut shards, mut recovered) = (BTreeMap::new(), Report::default());
         for name in drive.list(SHARDS)? {
@@ -108,7 +109,14 @@ impl Engine {
                 continue;
             };
             let file = drive.open(&key.file(), Open::Existing)?;
-            let opened = open_log(drive.as_ref(), &rows, file.as_ref(), (id, key), base)?;
+            let opened = open_log(
+                drive.as_ref(),
+                &rows,
+                file.as_ref(),
+                (id, key),
+                base,
+                is_index_new,
+            )?;
             if let Some((log, report)) = opened {
                 recovered.add(&report);
                 let bad = rows.all_bad(key.log(log.row.incarnation), 1)?;
@@ -234,6 +242,7 @@ fn open_log(
     file: &dyn DriveFile,
     (id, key): (DriveId, ShardKey),
     now_ms: u64,
+    is_index_new: bool,
 ) -> Result<Option<(Log, Report)>, EngineOpenError> {
     let found = find_head(file, id, key).map_err(RecoverError::from)?;
     let synced = |incarnation| -> Result<bool, IndexError> {
@@ -246,7 +255,7 @@ fn open_log(
         Some(head) if head.named || synced(head.incarnation)? => head,
         _ => {
             let known = rows.logs()?.iter().any(|log| log.key == key);
-            drop_unborn(drive, file, (id, key), known)?;
+            drop_unborn(drive, file, (id, key), known || is_index_new)?;
             return Ok(None);
         }
     };
@@ -274,8 +283,8 @@ fn open_log(
 
 /// Disposes of a file without a head. Normally a crash interrupted its creation, and nothing in it
 /// was acknowledged, because the head is synced with the first record. If the head area is not
-/// blank, or the index knows a log (`known`), a file that extends past the head is quarantined for
-/// inspection. The shard's expected content is determined in either case.
+/// blank, or the index knows a log or is too new to tell (`known`), a file that extends past the
+/// head is quarantined for inspection. The shard's expected content is determined in either case.
 fn drop_unborn(
     drive: &dyn Drive,
     file: &dyn DriveFile,

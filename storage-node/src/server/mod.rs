@@ -4,6 +4,7 @@
 //! over it.
 
 mod check;
+pub mod doubts;
 pub(crate) mod filter;
 pub mod http;
 mod volumes;
@@ -54,6 +55,7 @@ pub struct StorageNode {
     probed_by: Mutex<BTreeSet<EnclosureId>>,
     /// The drives that the node has started without, because they take long to open.
     pub(crate) opening: Mutex<BTreeSet<DriveId>>,
+    doubts: doubts::Doubts,
 }
 
 #[derive(Clone)]
@@ -89,6 +91,7 @@ impl StorageNode {
             volumes,
             probed_by: Mutex::default(),
             opening: Mutex::default(),
+            doubts: doubts::Doubts::default(),
         })
     }
 

@@ -84,6 +84,19 @@ pub struct LocalReport {
     /// The configuration file of a node that is not supervised.
     #[serde(default)]
     pub config: Option<String>,
+    /// What the process keeps or serves without proof.
+    #[serde(default)]
+    pub doubts: Vec<LocalDoubt>,
+}
+
+/// Data that is kept because it may be needed, or served before it is known to be complete.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LocalDoubt {
+    pub enclosure: u32,
+    /// What it is, and why.
+    pub text: String,
+    /// Whether it makes the cluster unhealthy.
+    pub is_fault: bool,
 }
 
 /// A drive that a process serves.

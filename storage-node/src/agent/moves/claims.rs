@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use enfilade_core::api::damage;
+use enfilade_core::api::level::Level;
 use enfilade_core::api::moves::{MoveOrder, Reason};
 use enfilade_core::api::root::{LedgerRange, RootCommand, RootView};
 use enfilade_core::bugs::Bug;
@@ -18,6 +19,7 @@ use crate::api::Cause;
 use crate::api::read::InventoryBlob;
 use crate::engine::{Engine, ShardKey};
 use crate::rebuild::Original;
+use crate::server::doubts::Doubt;
 
 /// Tracks the local shards that are not yet, or no longer, members of their volume.
 #[derive(Default)]
@@ -152,7 +154,10 @@ pub(in crate::agent) async fn drop_left(
     if volume.state == VolumeState::Retired || !elsewhere || !there {
         return;
     }
-    match need(context, engine, key, &volume).await {
+    let need = need(context, engine, key, &volume).await;
+    let is_needed = !matches!(need, Ok(Need::None));
+    context.node.doubt(engine.id(), key, Doubt::Left, is_needed);
+    match need {
         Ok(Need::None) => {}
         Ok(Need::Keep) => {
             tracing::trace!(target: "guard", "a moved shard that is still needed is kept");
@@ -192,7 +197,9 @@ async fn take_back(context: &Context, engine: &Arc<Engine>, key: ShardKey, volum
     let (drive, view) = (engine.id(), context.view());
     let state = view.topology.drives.get(&drive).map(|drive| drive.state);
     // The root group would skip the order at every round.
-    if state != Some(DriveState::Healthy) || view.moves.leaving(&view.topology).contains(&drive) {
+    let takes_shards =
+        state == Some(DriveState::Healthy) && !view.moves.leaving(&view.topology).contains(&drive);
+    if view.moves.paused || (!takes_shards && Level::new(view.level) < Level::FOURTH) {
         return;
     }
     let order = MoveOrder {

@@ -43,6 +43,10 @@ async fn a_shard_that_was_left_behind_is_kept_while_it_holds_what_the_member_lac
     let (context, old) = (&ward.stations[&2].agent.context, engine_of(&ward, 2));
     crate::agent::moves::drop_left(context, &old, ward.key(1), &now(&ward).await).await;
     assert!(old.shard_stats(ward.key(1)).is_some());
+    until("it is reported as kept", || async {
+        context.node.doubts(&old).contains_key(&Doubt::Left)
+    })
+    .await;
     ward.stop().await;
 }
 

@@ -23,6 +23,7 @@ use parking_lot::Mutex;
 use super::missing_logs::hear::{PeerComparison, ScanProgress, Verdict};
 use crate::agent::Context;
 use crate::engine::{Engine, ShardKey};
+use crate::server::doubts::Doubt;
 
 /// The file on a drive that lists the shards which were not compared since its attachment.
 const FILE: &str = "uncompared";
@@ -59,6 +60,8 @@ struct Comparison {
     progress: ScanProgress,
     /// The time before which it does not continue.
     due: Duration,
+    /// Whether a whole scan has just found no referenced fragment missing.
+    has_passed: bool,
 }
 
 /// Notes the shards that may be behind. Must run before the drive is served.
@@ -92,6 +95,10 @@ pub(in crate::agent) async fn note(
     }
     if earlier.as_ref() != Some(&noted) {
         store(context, engine, &noted).await;
+    }
+    for key in &noted {
+        let node = &context.node;
+        node.doubt(engine.id(), *key, Doubt::Uncompared, true);
     }
     context.uncompared.add(engine.id(), noted);
     Ok(())
@@ -168,6 +175,10 @@ async fn compare_drive(
             Some(volume) => resume(context, engine, key, volume, before.progress).await,
             None => None,
         };
+        if next.as_ref().is_none_or(|next| next.has_passed) {
+            let node = &context.node;
+            node.doubt(engine.id(), key, Doubt::Uncompared, false);
+        }
         match next {
             Some(next) => _ = running.insert(key, next),
             None if context.uncompared.remove(engine.id(), key) => {
@@ -188,7 +199,12 @@ async fn resume(
 ) -> Option<Comparison> {
     let settings = &context.node.host().settings;
     let comparison = PeerComparison::new(context, engine, key, volume);
-    let (progress, pause) = match comparison.hear(before.clone()).await {
+    let verdict = comparison.hear(before.clone()).await;
+    let has_passed = match &verdict {
+        Verdict::Fine(scan) | Verdict::Open(scan) => scan.is_narrowed(),
+        Verdict::Lost => false,
+    };
+    let (progress, pause) = match verdict {
         // A silent member may be the only one that is not behind.
         Verdict::Fine(scan) if scan.was_partial() => {
             (ScanProgress::default(), settings.orphan_interval)
@@ -199,8 +215,11 @@ async fn resume(
         Verdict::Open(progress) if progress.is_beyond(&before) => (progress, Duration::ZERO),
         Verdict::Open(progress) => (progress, settings.presence_interval),
     };
-    let due = context.now() + pause;
-    Some(Comparison { progress, due })
+    Some(Comparison {
+        progress,
+        due: context.now() + pause,
+        has_passed,
+    })
 }
 
 /// Lists a shard as a whole, so that repair finds what it lacks. Returns whether root has agreed.

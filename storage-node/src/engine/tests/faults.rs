@@ -177,6 +177,20 @@ async fn a_rotten_head_is_restored() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_log_that_loses_its_head_and_the_index_at_once_is_set_aside() {
+    let mut rig = Rig::new();
+    let shard = key(1, 0);
+    rig.append(shard, 1, 2, 0..4).await.unwrap();
+    let file = rig.drive.replug().open(&shard.file(), Open::Existing);
+    let zeros = std::io::IoSlice::new(&[0; 4096]);
+    file.unwrap().write_at(0, &[zeros]).unwrap();
+    rig.reopen_without_index().await;
+    let kept = rig.drive.content("set-aside/1-0.log").unwrap();
+    let payload = fragment(2, 3);
+    assert!(kept.windows(payload.len()).any(|bytes| *bytes == *payload));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_log_whose_head_is_destroyed_is_kept_if_the_index_knows_it_and_else_told_as_lost() {
     let mut rig = Rig::new();
     let shard = key(1, 0);

@@ -72,6 +72,23 @@ async fn a_log_from_a_snapshot_is_repaired_whether_its_volume_is_open_or_was_sea
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_shard_is_in_doubt_from_its_attachment_until_it_was_compared() {
+    let mut ward = Ward::new().await;
+    write_around_snapshot(&ward, 3).await;
+    for number in 1..=3 {
+        ward.nodes.remove(EnclosureId::new(number));
+    }
+    ward.restart(3).await;
+    let doubts = || ward.stations[&4].node.doubts(&ward.engine(3));
+    assert_eq!(doubts()[&Doubt::Uncompared].count, 1);
+    for number in 1..=3 {
+        ward.nodes.insert(&ward.stations[&number].node);
+    }
+    until("it is compared", || async { doubts().is_empty() }).await;
+    ward.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_fence_and_a_second_restart_before_the_comparison_hide_nothing() {
     let mut ward = Ward::new().await;
     let (snapshot, written) = write_around_snapshot(&ward, 3).await;

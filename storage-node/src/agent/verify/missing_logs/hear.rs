@@ -40,7 +40,7 @@ pub(in crate::agent) struct ScanProgress {
 
 impl ScanProgress {
     /// Whether a full scan found no referenced fragment missing.
-    pub(super) const fn is_narrowed(&self) -> bool {
+    pub(in crate::agent) const fn is_narrowed(&self) -> bool {
         self.narrowed
     }
 
