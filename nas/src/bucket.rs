@@ -16,6 +16,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::runtime::Handle;
 
+use crate::clock::Steps;
 use crate::config::{Config, FORMAT};
 use crate::mark::{Object, now_ms};
 
@@ -89,6 +90,7 @@ pub struct Cluster {
     bucket: String,
     volume: u64,
     coverage: Mutex<Option<Coverage>>,
+    steps: Mutex<Steps>,
 }
 
 pub(crate) fn header<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
@@ -133,6 +135,7 @@ impl Cluster {
             bucket: config.bucket.clone(),
             volume: config.id,
             coverage: Mutex::default(),
+            steps: Mutex::new(Steps::new(now_ms(), Instant::now())),
         })
     }
 
@@ -200,13 +203,25 @@ impl Cluster {
         self.admin.post("search", &body)
     }
 
+    /// The time by which data may be erased (PROTOCOLS 3). Below level 4, it is this host's.
+    pub(crate) fn agreed_ms(&self) -> Result<u64> {
+        let response = self.call::<Value>("backup", json!({}))?;
+        Ok(response["agreed_ms"].as_u64().unwrap_or_else(now_ms))
+    }
+
     /// Waits until a metadata backup covers what existed at `stored_ms`, and asks for one if
     /// necessary. Success also proves that the volume has not been fenced.
     pub(crate) fn await_backup(&self, stored_ms: u64, patience: Duration) -> Result<()> {
         let deadline = Instant::now() + patience;
         // A time in the future means that the clock was set back.
         let stored_ms = stored_ms.min(now_ms());
-        while self.covered_until(stored_ms)? <= stored_ms {
+        let wanted_ms = || {
+            self.steps
+                .lock()
+                .latest_ms(stored_ms, now_ms(), Instant::now())
+        };
+        // The clock may step during the request.
+        while self.covered_until(wanted_ms())? <= wanted_ms() {
             ensure!(Instant::now() < deadline, NoBackup);
             std::thread::sleep(Duration::from_millis(50));
         }

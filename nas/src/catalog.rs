@@ -277,7 +277,9 @@ impl Volume {
     }
 
     fn write_next_catalog(&self) -> Result<()> {
-        let (epoch, begun_ms) = (self.config.epoch, now_ms());
+        let epoch = self.config.epoch;
+        // A catalog is written even while the admin API is down.
+        let begun_ms = self.cluster.agreed_ms().unwrap_or_else(|_| now_ms());
         let names = self.cluster.catalog_objects()?.into_keys();
         let numbers = names.filter_map(|name| name.split_once('-')?.1.parse::<u64>().ok());
         let number = numbers.max().map_or(1, |last| last.saturating_add(1));

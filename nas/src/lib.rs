@@ -7,6 +7,7 @@
 mod backing;
 mod bucket;
 mod catalog;
+mod clock;
 mod config;
 pub mod control;
 mod daemon;

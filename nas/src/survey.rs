@@ -117,7 +117,8 @@ impl Volume {
         if self.config.read_only || progress.awaits_check || progress.listed.is_none() {
             return Ok(());
         }
-        let kept_since_ms = now_ms().saturating_sub(self.settings.keep_deleted.as_millis() as u64);
+        let kept_ms = self.settings.keep_deleted.as_millis() as u64;
+        let kept_since_ms = self.cluster.agreed_ms()?.saturating_sub(kept_ms);
         let limit_ms = self.oldest_catalog_ms()?.min(kept_since_ms);
         self.ledger.versions(&mut |page| {
             let (mut unused, mut due) = (Vec::new(), Vec::new());
@@ -133,7 +134,7 @@ impl Volume {
                 }
             }
             if !unused.is_empty() {
-                let unused_since_ms = Some(now_ms());
+                let unused_since_ms = Some(self.cluster.agreed_ms()?);
                 self.ledger.edit(|edit| {
                     for (key, tag, old) in unused {
                         if edit.known(&key, &tag)?.as_ref() == Some(&old) {

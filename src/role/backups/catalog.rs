@@ -3,6 +3,9 @@
 //! A drive holds `meta-backups/backup-MILLISECONDS` for each verified backup, and
 //! `meta-backups/partial` while one is being written. Other entries count as used space, and are
 //! never removed here.
+//!
+//! The names give the order. Each is above all earlier ones of the enclosure, even if its clock was
+//! wrong then or is now (PROTOCOLS 3).
 
 use std::cmp::Reverse;
 use std::fs;
@@ -43,18 +46,24 @@ impl Backup {
     }
 }
 
-/// The name of the folder of a verified backup.
-pub(super) fn name(manifest: &Manifest) -> String {
-    format!("{PREFIX}{}", manifest.begun_ms)
+/// The name of the folder of a verified backup, which follows those in `stores`.
+pub(super) fn name(manifest: &Manifest, stores: &[PathBuf]) -> String {
+    let folders = stores.iter().flat_map(|store| named(store));
+    let last = folders.filter_map(|folder| number(&folder)).max();
+    let next = last.map_or(0, |last| last.saturating_add(1));
+    format!("{PREFIX}{}", manifest.begun_ms.max(next))
+}
+
+/// The number in the name of a backup's folder.
+fn number(folder: &Path) -> Option<u64> {
+    let name = folder.file_name()?.to_str()?;
+    name.strip_prefix(PREFIX)?.parse().ok()
 }
 
 /// The folders in a drive's backup folder that the scheduler has named.
 fn named(store: &Path) -> impl Iterator<Item = PathBuf> + use<> {
-    FileDrive::folders(store).into_iter().filter(|folder| {
-        let name = folder.file_name().and_then(|name| name.to_str());
-        let number = name.and_then(|name| name.strip_prefix(PREFIX));
-        number.is_some_and(|number| number.parse::<u64>().is_ok())
-    })
+    let folders = FileDrive::folders(store).into_iter();
+    folders.filter(|folder| number(folder).is_some())
 }
 
 /// The backups of a cluster in the backup folders of some drives, newest first.
@@ -65,7 +74,7 @@ pub(super) fn in_stores(stores: &[PathBuf], cluster: ClusterId) -> Vec<Backup> {
     };
     let folders = stores.iter().flat_map(|store| named(store));
     let mut found: Vec<Backup> = folders.filter_map(read).collect();
-    found.sort_by_key(|backup| Reverse(backup.manifest.begun_ms));
+    found.sort_by_key(|backup| Reverse(number(&backup.folder)));
     found
 }
 
@@ -159,7 +168,6 @@ impl Retention {
 }
 
 /// Removes the oldest backups, and those with a damaged manifest, after `new` was verified.
-/// `new` stays even if the clock was set back.
 pub(super) fn rotate(stores: &[PathBuf], new: &Backup, retention: Retention) -> Result<()> {
     let mut others = in_stores(stores, new.manifest.cluster);
     others.retain(|other| other.folder != new.folder && !retention.protects(other));

@@ -282,7 +282,9 @@ impl Worker {
         if store.space() < expected && self.retry < RETRY_MAX {
             return Err(NoSpace).context(format!("cannot write a backup to drive {drive}"));
         }
-        match store.write(&self.node, self.metadata.as_ref(), &self.env, &self.stop) {
+        let folders = folders(stores);
+        let metadata = self.metadata.as_ref();
+        match store.write(&folders, &self.node, metadata, &self.env, &self.stop) {
             Ok(None) => Ok(()),
             Ok(Some(new)) => {
                 let folder = new.folder.canonicalize().unwrap_or_default();
@@ -292,7 +294,7 @@ impl Worker {
                     .filter(|one| !retention.protects(one));
                 let removed = superseded.map_or(Ok(()), |one| catalog::discard(&one.folder));
                 if let Err(error) =
-                    removed.and_then(|()| catalog::rotate(&folders(stores), &new, retention))
+                    removed.and_then(|()| catalog::rotate(&folders, &new, retention))
                 {
                     let error = format!("{error:#}");
                     tracing::warn!(error, "failed to remove an old metadata backup");
@@ -327,6 +329,7 @@ fn make_space(store: &Store, needed: u64, backups: &[Backup], retention: Retenti
         one.folder.starts_with(&store.folder) && one.folder.exists() && !retention.protects(one)
     });
     if store.space_without(spare.iter().map(|one| one.bytes()).sum()) < needed {
+        tracing::trace!(target: "guard", "the last intact backup is kept on a full drive");
         return Ok(());
     }
     while let Some(oldest) = spare.pop().filter(|_| store.space() < needed) {

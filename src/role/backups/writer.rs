@@ -90,10 +90,11 @@ impl Store {
         Ok(())
     }
 
-    /// Writes and verifies a backup, then gives it its name durably. Blocks; returns none when
-    /// `stop` is cancelled. A backup that fails leaves nothing behind.
+    /// Writes and verifies a backup, then durably names it after those in `stores`. Blocks;
+    /// returns none when `stop` is cancelled. A backup that fails leaves nothing behind.
     pub(super) fn write(
         &self,
+        stores: &[PathBuf],
         node: &StorageNode,
         metadata: &dyn MetadataClient,
         env: &Env,
@@ -114,7 +115,7 @@ impl Store {
                 Some(error) = aborted.recv() => return Err(error),
                 written = backup::write(&source, &partial, env) => written?,
             };
-            let folder = self.folder.join(catalog::name(&manifest));
+            let folder = self.folder.join(catalog::name(&manifest, stores));
             fs::rename(&partial, &folder)
                 .and_then(|()| files::sync_folder(&self.folder))
                 .and_then(|()| files::sync_folder(&self.folder.join("..")))

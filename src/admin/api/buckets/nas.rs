@@ -252,11 +252,12 @@ async fn backup(
     let (_, volume) = Registry::of_caller(&cluster, &name, &parts, request.volume).await?;
     audit::omit(&parts);
     let view = cluster.view().await?;
+    let agreed_ms = cluster.metadata.agreed_ms().await?;
     let max_age_ms = request.max_age_ms.filter(|_| volume.attached);
     let ask = backups::Request { max_age_ms };
     let age_ms = backups::request(&view, &cluster.admin, ask).await;
     let age_ms = age_ms.filter(|_| !view.is_recovering());
-    Ok(Json(NasBackup { age_ms }))
+    Ok(Json(NasBackup { age_ms, agreed_ms }))
 }
 
 async fn changes(

@@ -54,4 +54,7 @@ pub struct NasChanges {
 pub struct NasBackup {
     /// The milliseconds since it began; `null` if there is none, or the cluster is recovering.
     pub age_ms: Option<u64>,
+    /// The Unix time, in milliseconds, by which data may be erased; `null` below cluster level 4.
+    #[serde(default)]
+    pub agreed_ms: Option<u64>,
 }

@@ -89,6 +89,29 @@ async fn rotation_keeps_the_new_backup_the_newest_others_and_the_operators_folde
 }
 
 #[tokio::test(start_paused = true)]
+async fn backups_are_ordered_and_rotated_as_they_were_taken_whatever_the_clock_showed() {
+    let root = tempfile::tempdir().unwrap();
+    let drives = ["a", "b"].map(|name| root.path().join(name));
+    let stores = stores_of(&drives);
+    let retention = Retention {
+        keep: 2,
+        keep_before: None,
+    };
+    let mut taken = Vec::new();
+    for (turn, ms) in [1000, 9_000_000, 2000, 5, 3000].into_iter().enumerate() {
+        let mut new = take(&root.path().join("elsewhere"), ms, 1).await;
+        let folder = stores[turn % 2].join(name(&new.manifest, &stores));
+        fs::create_dir_all(&stores[turn % 2]).unwrap();
+        fs::rename(&new.folder, &folder).unwrap();
+        new.folder = folder;
+        rotate(&stores, &new, retention).unwrap();
+        taken.insert(0, ms);
+        taken.truncate(2);
+        assert_eq!(times(&drives), taken);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_recovery_steps_name_the_newest_backup_that_verifies() {
     let root = tempfile::tempdir().unwrap();
     let drives = [root.path().to_owned()];
