@@ -27,7 +27,7 @@ const ALLOCATOR: &str = "glibc.malloc.tcache_count=4096:glibc.malloc.mmap_thresh
 
 /// The injected bugs, each with the items that a seed needs to reach it, and words of the failure
 /// that shows it.
-const BUGS: [(Bug, &[Item], &str); 17] = [
+const BUGS: [(Bug, &[Item], &str); 20] = [
     (
         Bug::AppendBeforeSync,
         &[Item::HungDrive],
@@ -80,6 +80,21 @@ const BUGS: [(Bug, &[Item], &str); 17] = [
         Bug::OneClockDecides,
         &[Item::WrongClock, Item::Lifecycle],
         "expiring/",
+    ),
+    (
+        Bug::CommitOfCondemned,
+        &[Item::EarlyOrphans, Item::SlowClient],
+        "a fragment of",
+    ),
+    (
+        Bug::ForgottenReport,
+        &[Item::FailedCommands, Item::CorruptDrive],
+        "a fragment of",
+    ),
+    (
+        Bug::SharedAcknowledgement,
+        &[Item::ShortPages, Item::CorruptLinks],
+        "a fragment of",
     ),
 ];
 

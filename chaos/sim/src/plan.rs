@@ -86,6 +86,8 @@ items! {
     FailedWrites 25 [],
     LostAnswers 25 [],
     CorruptLinks 20 [],
+    FailedCommands 25 [],
+    EarlyOrphans 20 [],
     LostMetadata 15 [],
     OldMetadata 6 [Restore],
     ClockJump 25 [],

@@ -39,6 +39,12 @@ pub enum Bug {
     OneClockDecides,
     /// Metadata that has gone back in time is not compared with its saved changes.
     UnnoticedSetBack,
+    /// A commit may reference a blob that was condemned as an orphan.
+    CommitOfCondemned,
+    /// A report of faults that has failed is not repeated.
+    ForgottenReport,
+    /// The acknowledgement of a run also counts for the earlier runs of its body.
+    SharedAcknowledgement,
 }
 
 #[cfg(any(test, feature = "test-util"))]

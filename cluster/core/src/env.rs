@@ -138,6 +138,29 @@ pub fn page<T: From<u8> + Ord>(len: T) -> T {
     len
 }
 
+/// A period that spares requests a failure, and on which no safety depends. A simulation may cut it
+/// to nothing.
+#[doc(hidden)]
+#[inline]
+pub fn courtesy(period: Duration) -> Duration {
+    #[cfg(any(test, feature = "test-util"))]
+    if crate::testing::simulation::IS_HASTY.get() {
+        return Duration::ZERO;
+    }
+    period
+}
+
+/// Whether a simulation makes a request fail as if all its retries had: every third, for a time.
+#[inline]
+pub(crate) fn gives_up() -> bool {
+    #[cfg(any(test, feature = "test-util"))]
+    if let Some(count) = crate::testing::simulation::ATTEMPTS.get() {
+        crate::testing::simulation::ATTEMPTS.set(Some(count + 1));
+        return count.is_multiple_of(3);
+    }
+    false
+}
+
 /// Runs blocking work on the blocking thread pool, or as a coroutine in a simulation.
 pub fn spawn_blocking<F, T>(work: F) -> JoinHandle<T>
 where

@@ -331,6 +331,8 @@ impl Pass<'_> {
             {
                 self.count(0);
             }
+        } else {
+            tracing::trace!(target: "guard", "an upload is kept after its rule has changed");
         }
         Ok(())
     }

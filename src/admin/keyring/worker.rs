@@ -302,12 +302,14 @@ impl Custodian {
             Some((id, since)) if id == entry.id => (id, since),
             _ => (entry.id, now),
         });
-        if let Some((id, since)) = progress.unobtainable
-            && complete
-            && now >= since + ABANDON_AFTER
-        {
+        let Some((id, since)) = progress.unobtainable else {
+            return;
+        };
+        if complete && now >= since + ABANDON_AFTER {
             tracing::warn!(key = %id, "replacing a master key that was lost before its first use");
             next.keys.retain(|entry| entry.id != id);
+        } else {
+            tracing::trace!(target: "guard", "a master key that may still arrive is kept");
         }
     }
 

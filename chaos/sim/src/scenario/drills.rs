@@ -1,11 +1,14 @@
-//! Short scripts on a healthy cluster, for promises that random faults would excuse or rarely test.
+//! Short scripts for promises that random faults would excuse or rarely test. They begin on a
+//! healthy cluster, bring their own faults, and run beside the clients.
+
+use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use chaos_check::history::{AUDITOR, Outcome};
 use chaos_check::tier::Fault;
 use futures::future::{join, try_join, try_join_all};
 use serde_json::json;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::model::{PLAIN, REPLICA, VERSIONED};
 use super::operator::hosts_in;
@@ -13,30 +16,51 @@ use super::settle::is_idle;
 use super::workload::Session;
 use super::{ADMIN, GATEWAYS, GRACE, MINUTE, SECOND, Scenario};
 use crate::client::{Admin, request};
-use crate::plan::Item;
+use crate::plan::{Item, TRANSFERS};
 use crate::world::Host;
 use crate::world::network::Stall;
 
 /// A bucket whose objects the model ignores.
 pub(super) const SCRATCH: &str = "scratch";
 
+/// The time for which clients work beside a drill.
+const TRAFFIC: Duration = Duration::from_secs(4);
+
 impl Scenario {
     pub(super) async fn drill(&self) -> Result<()> {
-        if self.plan.has(Item::SlowClient) && !self.plan.has(Item::SmallDrives) {
-            self.read_slowly().await?;
+        let has = |item| self.plan.has(item);
+        if has(Item::SlowClient) && !has(Item::SmallDrives) {
+            self.beside_clients(self.read_slowly()).await?;
         }
-        if self.plan.has(Item::CancelJob) {
-            self.cancel_job().await?;
+        if has(Item::CancelJob) {
+            self.beside_clients(self.cancel_job()).await?;
         }
-        self.drill_transfers().await?;
-        self.drill_nas().await?;
-        if self.plan.has(Item::Failover) {
-            self.fail_over().await?;
+        if !self.plan.among(&TRANSFERS).is_empty() {
+            self.beside_clients(self.drill_transfers()).await?;
         }
-        if self.plan.has(Item::MoveReplica) && self.plan.has(Item::OneWayPartition) {
-            self.elect_the_uninformed().await?;
+        let allows_nas = !has(Item::RaiseLevel) && !has(Item::SmallDrives);
+        if has(Item::Split) && has(Item::Versions) && allows_nas {
+            self.beside_clients(self.drill_nas()).await?;
+        }
+        if has(Item::MoveReplica) && has(Item::OneWayPartition) {
+            self.beside_clients(self.elect_the_uninformed()).await?;
         }
         Ok(())
+    }
+
+    /// Runs a drill while the clients work, for its first seconds. Small drives have no room for it.
+    async fn beside_clients(&self, drill: impl Future<Output = Result<()>>) -> Result<()> {
+        if self.plan.has(Item::SmallDrives) {
+            return drill.await;
+        }
+        self.has_traffic.set(true);
+        let clients = async {
+            let result = self.work_all(&GATEWAYS, Instant::now() + TRAFFIC).await;
+            self.has_traffic.set(false);
+            result
+        };
+        try_join(Box::pin(drill), clients).await?;
+        self.rest().await
     }
 
     /// Fills the cluster and deletes the large objects, which leaves sparse volumes.
@@ -185,7 +209,10 @@ impl Scenario {
     }
 
     /// A write at the destination survives the source's backlog (PROTOCOLS H).
-    async fn fail_over(&self) -> Result<()> {
+    pub(super) async fn fail_over(&self) -> Result<()> {
+        if !self.plan.has(Item::Failover) {
+            return Ok(());
+        }
         let stalls: Vec<_> = self
             .hosts()
             .into_iter()

@@ -5,6 +5,7 @@ use std::time::Duration;
 use anyhow::Result;
 use chaos_check::tier::Fault;
 use enfilade_cluster::simulation as metadata;
+use enfilade_core::testing::simulation::{ATTEMPTS, IS_HASTY};
 use enfilade_storage_node::drive::DriveError;
 use enfilade_storage_node::drive::memory::Action;
 use futures::StreamExt as _;
@@ -19,7 +20,7 @@ use crate::world::drive::SimDrive;
 use crate::world::network::{Noise, Stall};
 use crate::world::{Host, machine, trace};
 
-const FAULTS: [Item; 20] = [
+const FAULTS: [Item; 22] = [
     Item::PowerCut,
     Item::Restart,
     Item::LostReplies,
@@ -34,6 +35,8 @@ const FAULTS: [Item; 20] = [
     Item::FailedWrites,
     Item::LostAnswers,
     Item::CorruptLinks,
+    Item::FailedCommands,
+    Item::EarlyOrphans,
     Item::LostMetadata,
     Item::ClockJump,
     Item::WrongClock,
@@ -41,6 +44,9 @@ const FAULTS: [Item; 20] = [
     Item::TierThrottles,
     Item::TierLies,
 ];
+
+/// A place in the header of a log's first record. Random places are nearly all in payloads.
+const FIRST_HEADER: u64 = 4096 + 40;
 
 impl Scenario {
     /// Begins faults until `end`, and returns when the last is over. Every planned fault begins
@@ -128,6 +134,17 @@ impl Scenario {
                 self.occur(fault, format_args!("for {time:?}"));
                 let _noise = Noise::new();
                 sleep(time).await;
+            }
+            Item::FailedCommands => {
+                self.occur(fault, "every third command to root, until the faults end");
+                ATTEMPTS.set(ATTEMPTS.get().or(Some(0)));
+            }
+            Item::EarlyOrphans => {
+                self.occur(
+                    fault,
+                    "uncommitted blobs are orphans at once, for this round",
+                );
+                IS_HASTY.set(true);
             }
             Item::LostMetadata => self.lose_metadata().await?,
             Item::BadReads => self.misread(time).await,
@@ -225,12 +242,14 @@ impl Scenario {
         }
     }
 
-    /// Gives garbage collection and compaction time to meet a lasting misread, and ends it.
-    pub(super) async fn end_misreads(&self) {
+    /// Ends the faults that outlast the rounds. Garbage collection and compaction first get time to
+    /// meet a misread.
+    pub(super) async fn end_faults(&self) {
         if trace::has_occurred(Item::BadReads) {
             self.wait(25).await;
         }
         self.drives().iter().for_each(SimDrive::read_right);
+        ATTEMPTS.set(None);
     }
 
     /// Takes a snapshot of a drive's logs, and puts it back after a power cut.
@@ -328,7 +347,8 @@ impl Scenario {
         self.agenda.borrow_mut().rotten.insert(drive.id);
         // Damage in the last commit groups looks like a torn tail (PROTOCOLS 24).
         for (name, log) in drive.logs().into_iter().filter(|it| it.1.len() > 64 << 10) {
-            let offset = self.dice().random_range(0..log.len() as u64 / 2);
+            let anywhere = self.dice().random_range(0..log.len() as u64 / 2);
+            let offset = self.pick(&[anywhere, anywhere, FIRST_HEADER]);
             let how = match self.dice().random_range(0..3) {
                 0 if drive.memory.rot(&name, offset) => "flipped",
                 1 if drive.memory.spoil(&name, offset) => "unreadable",

@@ -27,6 +27,7 @@ use anyhow::{Context as _, Result, ensure};
 use chaos_check::history::History;
 use chaos_check::tier::Tier;
 use enfilade_core::env::Env;
+use enfilade_core::testing::simulation::IS_HASTY;
 use enfilade_host::credentials::Token;
 use futures::future::try_join3;
 use rand::rngs::StdRng;
@@ -99,6 +100,8 @@ pub(crate) struct Scenario {
     agenda: RefCell<Agenda>,
     /// Whether clients and faults are at work.
     is_disturbed: Cell<bool>,
+    /// Whether clients work beside a drill.
+    has_traffic: Cell<bool>,
 }
 
 impl Scenario {
@@ -114,6 +117,7 @@ impl Scenario {
             model: RefCell::default(),
             agenda: RefCell::new(Agenda::of(&plan)),
             is_disturbed: Cell::new(false),
+            has_traffic: Cell::new(false),
             plan,
         };
         scenario.set_up().await?;
@@ -135,6 +139,7 @@ impl Scenario {
         let end = Instant::now() + self.between(10 * SECOND..20 * SECOND);
         let clients = self.work_all(&GATEWAYS, end);
         try_join3(clients, self.operate(end), self.disturb(end)).await?;
+        IS_HASTY.set(false);
         self.is_disturbed.set(false);
         let idle = match self.plan.is_long {
             true => 15 * DAY + self.between(HOUR..DAY),
@@ -145,7 +150,7 @@ impl Scenario {
     }
 
     async fn conclude(&self) -> Result<()> {
-        self.end_misreads().await;
+        self.end_faults().await;
         self.say("the faults end");
         if self.chance(80) {
             self.world.calm().await;
@@ -155,11 +160,12 @@ impl Scenario {
         self.lose_second_drive().await?;
         self.drain_during_bad_reads().await?;
         self.endure().await?;
+        self.drill().await?;
         self.check_quota().await?;
         self.replace_old_version().await?;
         self.audit(Host::GATEWAY).await?;
         self.check_replicas().await?;
-        self.drill().await?;
+        self.fail_over().await?;
         self.restore().await?;
         self.check_redundancy().await?;
         let owner = self.recover().await?;
@@ -211,6 +217,9 @@ impl Scenario {
     /// The requests that a long jump wakes miss their deadline of 10 minutes (PROTOCOLS 2). Two
     /// short jumps at the end wake the periodic workers again.
     async fn idle(&self, time: Duration) {
+        while self.has_traffic.get() {
+            sleep(SECOND).await;
+        }
         for jump in [time.saturating_sub(GRACE), GRACE / 2, GRACE / 2] {
             if !jump.is_zero() {
                 self.world.jump(jump).await;
@@ -264,7 +273,7 @@ impl Scenario {
     /// Lets seconds pass in which no client works.
     async fn wait(&self, seconds: u32) {
         for _ in 0..seconds {
-            match self.is_disturbed.get() {
+            match self.is_disturbed.get() || self.has_traffic.get() {
                 true => sleep(SECOND).await,
                 false => self.world.hurry().await,
             }

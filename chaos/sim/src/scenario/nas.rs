@@ -10,7 +10,6 @@ use tokio::time::sleep;
 
 use super::{ADMIN, SECOND, Scenario};
 use crate::client::{elements, request};
-use crate::plan::Item;
 use crate::world::Host;
 
 const BUCKET: &str = "files";
@@ -28,15 +27,6 @@ async fn as_volume(route: &str, mut body: Value) -> Result<Value> {
 impl Scenario {
     /// The volume hears of every acknowledged write, and no other client deletes a version.
     pub(super) async fn drill_nas(&self) -> Result<()> {
-        let has = |item| self.plan.has(item);
-        if !has(Item::Split)
-            || !has(Item::Versions)
-            || has(Item::RaiseLevel)
-            || has(Item::SmallDrives)
-        {
-            return Ok(());
-        }
-        self.rest().await?;
         self.say("a NAS volume is attached");
         ADMIN
             .post(

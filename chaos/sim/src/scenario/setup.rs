@@ -157,6 +157,7 @@ impl Scenario {
                 false => DRIVE_BYTES,
             },
             has_gateway: GATEWAYS.contains(&host),
+            is_tidy: self.plan.has(Item::EarlyOrphans),
         };
         self.world
             .add(host, &self.token, &[1, 2, 3].map(Host), &hardware)
@@ -184,6 +185,7 @@ impl Scenario {
             drives: 3,
             capacity: DRIVE_BYTES,
             has_gateway: true,
+            is_tidy: false,
         };
         let (host, token) = (Host::SECOND, Token::generate(&Env::real()));
         self.world.add(host, &token, &[host], &hardware).await?;

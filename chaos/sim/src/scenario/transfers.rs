@@ -12,7 +12,7 @@ use super::operator::has_succeeded;
 use super::setup::{TIER_PORT, remote};
 use super::{ADMIN, DAY, HOUR, Scenario, TIERS};
 use crate::client::request;
-use crate::plan::{Item, TRANSFERS};
+use crate::plan::Item;
 use crate::world::Host;
 
 const TIER: &str = "VAULT";
@@ -35,9 +35,6 @@ fn moving(action: &str) -> Value {
 
 impl Scenario {
     pub(super) async fn drill_transfers(&self) -> Result<()> {
-        if self.plan.among(&TRANSFERS).is_empty() {
-            return Ok(());
-        }
         let port = TIER_PORT + TIERS.len() as u16;
         let listener = enfilade_net::simulated::bind(Host::OPERATOR.port(port)).await;
         let listener = listener.context("the network is not simulated")??;

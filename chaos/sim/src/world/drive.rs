@@ -26,6 +26,9 @@ use rand::Rng;
 /// The longest time that a sync takes.
 const SYNC_MAX: Duration = Duration::from_millis(8);
 
+/// The unit in which a drive allocates space.
+const BLOCK: usize = 4096;
+
 /// A drive. Clones are the same drive.
 #[derive(Clone)]
 pub(crate) struct SimDrive {
@@ -136,6 +139,12 @@ impl SimDrive {
         for (name, content) in logs {
             let file = drive.open(name, Open::New)?;
             file.write_at(0, &[IoSlice::new(content)])?;
+            // Holes stay holes, or the logs might not fit.
+            for (offset, block) in (0..).step_by(BLOCK).zip(content.chunks(BLOCK)) {
+                if block == [0; BLOCK] {
+                    file.punch(offset, BLOCK as u64)?;
+                }
+            }
             file.sync()?;
         }
         drive.set_capacity(self.capacity);

@@ -22,6 +22,8 @@ pub(crate) struct Hardware {
     /// The bytes of each drive.
     pub(crate) capacity: u64,
     pub(crate) has_gateway: bool,
+    /// Whether it looks for orphans every few seconds, and not every hour.
+    pub(crate) is_tidy: bool,
 }
 
 pub(crate) struct Process {
@@ -76,6 +78,9 @@ impl Process {
         if hardware.has_gateway {
             roles.push("gateway");
             config["gateway"] = json!({"listen": host.port(S3_PORT)});
+        }
+        if hardware.is_tidy {
+            config["limits"]["orphan_interval"] = json!("5s");
         }
         config["roles"] = json!(roles);
         Ok(Self {

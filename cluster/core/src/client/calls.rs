@@ -91,6 +91,9 @@ impl<T: Transport> Client<T> {
         command: RootCommand,
         effort: &mut RetryState,
     ) -> Result<RootOutcome> {
+        if crate::env::gives_up() {
+            return Err(MetadataError::Unavailable("a simulated failure".to_owned()));
+        }
         self.require(command.since(), effort).await?;
         let deadline = self.deadline(PartitionId::ROOT, effort).await?;
         let mut call = Call::Root(RootEnvelope {

@@ -13,6 +13,7 @@ use crate::api::query::Usage;
 use crate::api::record::{Blob, ObjectRecord, Place, VersionKind};
 use crate::api::residency::RemoteId;
 use crate::api::work::{RemoteUsage, VersionSummary};
+use crate::bugs::Bug;
 use crate::partition::copies;
 use crate::partition::keys::{self, Kind, Side};
 use crate::partition::part::PartRow;
@@ -304,7 +305,9 @@ impl<'t, 'a> KeyRows<'t, 'a> {
                 .map(|_| Refusal::BlobReferenced),
             Place::Striped { .. } => {
                 let condemned = self.side.condemned(&self.row, blob.id);
-                if typed::load::<CondemnedBlob>(self.txn, Table::Side, &condemned)?.is_some() {
+                if typed::load::<CondemnedBlob>(self.txn, Table::Side, &condemned)?.is_some()
+                    && !Bug::CommitOfCondemned.is_on()
+                {
                     return Ok(Some(Refusal::BlobCondemned));
                 }
                 self.txn

@@ -18,6 +18,10 @@ thread_local! {
     pub static NEWEST_LEVEL: Cell<Level> = const { Cell::new(Level::NEWEST) };
     /// The length to which [`crate::env::page`] cuts pages.
     pub static PAGE_LEN: Cell<Option<u8>> = const { Cell::new(None) };
+    /// Whether [`crate::env::courtesy`] cuts periods to nothing.
+    pub static IS_HASTY: Cell<bool> = const { Cell::new(false) };
+    /// Counts the calls of [`crate::env::gives_up`] while some are to fail.
+    pub static ATTEMPTS: Cell<Option<u32>> = const { Cell::new(None) };
 }
 
 /// Whether a simulation runs on this thread.

@@ -3,6 +3,7 @@
 //! As the share shrinks, a body first keeps fewer runs in flight, and then shortens its only run.
 //! Many bodies keep the drives busy without a pipeline, whereas every append has a fixed cost.
 
+use enfilade_core::env;
 use enfilade_placement::Profile;
 use enfilade_storage_node::api::append::APPEND_BYTES_MAX;
 
@@ -44,6 +45,8 @@ impl Pace {
         let for_appends = u64::try_from(scaled).unwrap_or(u64::MAX).min(share);
         let total = (for_appends / (width * unit)).max(1);
         let longest = (settings.run_bytes.min(APPEND_BYTES_MAX as u64) / unit).max(1);
+        // Half a page, because a simulation's bodies have few stripes.
+        let longest = env::page(2 * longest) / 2;
         let runs = total.div_ceil(longest);
         let runs = runs.min(settings.runs_in_flight.max(1) as u64);
         Self {

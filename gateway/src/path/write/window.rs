@@ -10,6 +10,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use enfilade_core::api::record::Extent;
+use enfilade_core::bugs::Bug;
 use enfilade_placement::{Volume, VolumeKind};
 use enfilade_storage_node::api::Owner;
 use parking_lot::Mutex;
@@ -77,6 +78,7 @@ impl Progress {
     fn acknowledge(&mut self, number: u64) {
         for attempt in &mut self.incomplete {
             attempt.acked |= attempt.number == number;
+            attempt.acked |= attempt.number < number && Bug::SharedAcknowledgement.is_on();
         }
         while let Some(Attempt { run, .. }) = self.incomplete.pop_front_if(|first| first.acked) {
             match self.extents.last_mut() {

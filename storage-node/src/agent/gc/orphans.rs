@@ -15,6 +15,7 @@ use enfilade_core::api::pools::CATALOG_KINDS;
 use enfilade_core::api::record::Extent;
 use enfilade_core::api::space;
 use enfilade_core::client::documents::DocumentCache;
+use enfilade_core::env;
 use enfilade_placement::choose::is_below_fill_limit;
 use enfilade_placement::{Volume, VolumeId, VolumeKind};
 use futures::stream::{self, StreamExt};
@@ -126,7 +127,7 @@ async fn condemn_on(context: &Context, engine: &Arc<Engine>, shortage: Option<&S
     for shard in engine.shards() {
         let age = match shortage {
             Some(shortage) => context.now().saturating_sub(shortage.began),
-            None => context.node.host().settings.orphan_age,
+            None => env::courtesy(context.node.host().settings.orphan_age),
         };
         // A failure of the index is reported below.
         if engine.has_orphans(shard.key, age).await != Ok(false) {
@@ -171,7 +172,7 @@ async fn condemn_shard(
     } else {
         2
     };
-    let orphan_age = context.node.host().settings.orphan_age * turns;
+    let orphan_age = env::courtesy(context.node.host().settings.orphan_age * turns);
     let mut after = None;
     loop {
         let age = full_at.map_or(orphan_age, |at| context.now().saturating_sub(at));

@@ -8,6 +8,7 @@ use std::time::Duration;
 use enfilade_core::api::damage;
 use enfilade_core::api::error::MetadataError;
 use enfilade_core::api::root::{LedgerRange, LedgerRow, RootCommand};
+use enfilade_core::bugs::Bug;
 use enfilade_placement::{BlobId, DriveId, VolumeId};
 use parking_lot::{Mutex, MutexGuard};
 
@@ -224,6 +225,7 @@ pub(crate) async fn report(context: Arc<Context>) {
             let mut done = false;
             let report = async { done = report_once(&context, &mut known).await };
             context.unless_stopped(report).await;
+            done |= Bug::ForgottenReport.is_on();
             reported = if done { counts } else { Vec::new() };
         }
     }
