@@ -74,7 +74,7 @@ async fn space_follows_writes_and_deletes_and_one_device_limits_durability() {
     std::fs::write(aside.join("1-0.log"), "records").unwrap();
     eventually(is_named).await;
     std::fs::remove_dir_all(&aside).unwrap();
-    assert!(!is_named().await);
+    eventually(async || !is_named().await).await;
     cluster.stop().await;
 }
 

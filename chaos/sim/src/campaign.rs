@@ -84,17 +84,17 @@ const BUGS: [(Bug, &[Item], &str); 20] = [
     (
         Bug::CommitOfCondemned,
         &[Item::EarlyOrphans, Item::SlowClient],
-        "a fragment of",
+        "condemned and referenced",
     ),
     (
         Bug::ForgottenReport,
         &[Item::FailedCommands, Item::CorruptDrive],
-        "a fragment of",
+        "all garbage is gone",
     ),
     (
         Bug::SharedAcknowledgement,
         &[Item::ShortPages, Item::CorruptLinks],
-        "a fragment of",
+        "fragments available",
     ),
 ];
 

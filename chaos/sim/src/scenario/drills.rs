@@ -48,7 +48,7 @@ impl Scenario {
         Ok(())
     }
 
-    /// Runs a drill while the clients work, for its first seconds. Small drives have no room for it.
+    /// Runs a drill while the clients work, for its first seconds. Small drives lack the room.
     async fn beside_clients(&self, drill: impl Future<Output = Result<()>>) -> Result<()> {
         if self.plan.has(Item::SmallDrives) {
             return drill.await;
