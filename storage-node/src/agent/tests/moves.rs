@@ -95,6 +95,16 @@ pub(super) async fn begin(ward: &Ward, member: u8, reason: Reason) -> Intent {
     }
 }
 
+/// Begins a move and pauses it, before any node can run.
+fn begin_paused(ward: &Ward, member: u8) -> Intent {
+    let both = tokio::task::unconstrained(async {
+        let intent = begin(ward, member, Reason::Rebalance).await;
+        root(&ward.metadata, RootCommand::PauseMoves(true)).await;
+        intent
+    });
+    futures::FutureExt::now_or_never(both).expect("metadata in memory responds at once")
+}
+
 pub(super) async fn until_moved(ward: &Ward, member: u8) {
     until("the intent has ended", || async {
         let view = ward.metadata.watch(0, Duration::ZERO).await.unwrap();
@@ -365,8 +375,7 @@ async fn a_move_that_is_broken_off_again_and_again_ends_well() {
 #[tokio::test(start_paused = true)]
 async fn what_died_on_the_way_is_dropped_after_the_flip() {
     let (ward, written) = sealed().await;
-    root(&ward.metadata, RootCommand::PauseMoves(true)).await;
-    let intent = begin(&ward, 0, Reason::Rebalance).await;
+    let intent = begin_paused(&ward, 0);
     // As if copied before its object was deleted, and acked by the drive that it came from.
     let engine = engine_of(&ward, SPARE);
     let (key, dead) = (ward.key(0), BlobId::new(99));
@@ -406,8 +415,7 @@ async fn what_died_on_the_way_is_dropped_after_the_flip() {
 async fn what_was_made_for_a_move_that_was_cancelled_is_dropped() {
     let (ward, written) = sealed().await;
     let settled = engine_of(&ward, SPARE);
-    root(&ward.metadata, RootCommand::PauseMoves(true)).await;
-    let intent = begin(&ward, 0, Reason::Rebalance).await;
+    let intent = begin_paused(&ward, 0);
     let key = ward.key(0);
     settled.fence(key, ward.volume.epoch).await.unwrap();
     // The rounds last two grace periods.
