@@ -64,7 +64,7 @@ async fn space_follows_writes_and_deletes_and_one_device_limits_durability() {
     assert!(warnings.contains("6 drives share 1 device"), "{warnings}");
     await_text(&cluster, "/metrics", "durability_nines 1.96\n").await;
 
-    // What a drive keeps in doubt is named, until the operator deletes it.
+    // A log that is set aside is named, until the operator deletes it.
     let aside = folder(&cluster, 1, 0).join("set-aside");
     let is_named = async || {
         let warnings = cluster.status().await["warnings"].to_string();

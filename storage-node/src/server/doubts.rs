@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use super::StorageNode;
 use crate::engine::{Engine, ShardKey};
 
-/// What is not known about a shard.
+/// An open question about a shard.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Doubt {
     /// Whether it has gone back in time: it was not compared since its drive was attached.

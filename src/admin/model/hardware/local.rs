@@ -84,7 +84,7 @@ pub struct LocalReport {
     /// The configuration file of a node that is not supervised.
     #[serde(default)]
     pub config: Option<String>,
-    /// What the process keeps or serves without proof.
+    /// The data that the process keeps or serves without proof.
     #[serde(default)]
     pub doubts: Vec<LocalDoubt>,
 }
@@ -93,7 +93,7 @@ pub struct LocalReport {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LocalDoubt {
     pub enclosure: u32,
-    /// What it is, and why.
+    /// A description of the data and of the reason.
     pub text: String,
     /// Whether it makes the cluster unhealthy.
     pub is_fault: bool,
