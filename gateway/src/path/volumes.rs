@@ -21,7 +21,7 @@ use enfilade_core::api::root::{RootCommand, RootView};
 use enfilade_core::api::{MetadataClient, space};
 use enfilade_core::env::Env;
 use enfilade_placement::{
-    DriveId, Generation, Profile, RequestId, Volume, VolumeId, VolumeKind, VolumeState,
+    DriveId, DriveState, Generation, Profile, RequestId, Volume, VolumeId, VolumeKind, VolumeState,
 };
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
@@ -57,6 +57,8 @@ pub struct Volumes {
     volumes: ExclusionList<VolumeId>,
     /// Keyed by generation, so that a reattached drive is no longer avoided.
     drives: ExclusionList<(DriveId, Generation)>,
+    /// The drives that had no room for an append. A small one may do so before it is `full`.
+    without_room: ExclusionList<DriveId>,
     /// The number of failures recorded in the exclusion lists.
     failures: AtomicU64,
     table: ArcSwap<Table>,
@@ -90,6 +92,7 @@ impl Volumes {
         Self {
             volumes: ExclusionList::new(shun_time),
             drives: ExclusionList::new(shun_time),
+            without_room: ExclusionList::new(shun_time),
             failures: AtomicU64::new(0),
             table: ArcSwap::default(),
             building: Mutex::default(),
@@ -144,7 +147,7 @@ impl Volumes {
     /// Whether a kind is full (PROTOCOLS 15). Asks the root leader only when none of its volumes
     /// accepts appends; without an answer, only drives in the state `full` count.
     pub(crate) async fn is_full(&self, kind: VolumeKind) -> bool {
-        if !space::lacks_volumes_of(&self.view.root(), kind) {
+        if !space::lacks_volumes_of(&self.root_with_refusals(kind), kind) {
             return false;
         }
         let Some(catalog) = self.view.catalog() else {
@@ -157,10 +160,23 @@ impl Volumes {
                 reports = self.metadata.drive_reports() => reports.unwrap_or_default(),
                 () = self.env.clock.sleep(FULL_CACHE) => Vec::new(),
             };
-            let full = space::is_full_for(&self.view.root(), &catalog, kind, &reports);
+            let full = space::is_full_for(&self.root_with_refusals(kind), &catalog, kind, &reports);
             *cached = (full, self.env.clock.now() + FULL_CACHE);
         }
         cached.0
+    }
+
+    /// The root state, in which the drives without room are `full` if `kind` has no usable volume.
+    fn root_with_refusals(&self, kind: VolumeKind) -> Arc<RootView> {
+        let (mut root, now) = (self.view.root(), self.env.clock.now());
+        if self.without_room.next_end(now).is_some() && self.pick(&root, kind).is_none() {
+            for drive in Arc::make_mut(&mut root).topology.drives.values_mut() {
+                if drive.state.is_served() && self.without_room.contains(&drive.id, now) {
+                    drive.state = DriveState::Full;
+                }
+            }
+        }
+        root
     }
 
     /// Like [`Self::is_full`], but first waits for space if spilling is going to free some.
@@ -207,6 +223,13 @@ impl Volumes {
         if fault == Fault::Member && !known {
             self.report(volume, drive, now);
         }
+    }
+
+    /// Records an append for which a drive had no room. That is no fault to report: root seals the
+    /// volumes of a full drive.
+    pub(crate) fn lacks_room(&self, volume: &Volume, drive: DriveId) {
+        self.without_room.add(drive, self.env.clock.now());
+        self.failed(volume, Some(drive), Fault::Overloaded);
     }
 
     /// Asks the root group to suspend a volume. Best effort: a later failure asks again. One report

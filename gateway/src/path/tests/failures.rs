@@ -10,7 +10,7 @@ use enfilade_core::api::root::RootCommand;
 use enfilade_core::testing::eventually;
 use enfilade_placement::{EnclosureId, EnclosureState, Epoch, RequestId, VolumeState};
 use enfilade_storage_node::api::error::ShardError;
-use futures::StreamExt;
+use futures::{FutureExt, StreamExt};
 
 use super::{Cluster, content, noise, pieces, profile};
 use crate::path::settings::PathSettings;
@@ -24,8 +24,53 @@ fn hedge_late(settings: &mut PathSettings) {
 
 #[tokio::test(start_paused = true)]
 async fn a_member_that_fails_ends_the_extent_and_its_volume_is_suspended() {
+    // Only the first failure is reported, so a busy machine must not cause one.
+    let patient = |s: &mut PathSettings| {
+        s.append_deadline = Duration::from_secs(3600);
+        s.append_deadline_min = s.append_deadline;
+    };
+    let cluster = Cluster::bare(profile("4+2"), 12, patient).await;
+    let failing = cluster.open(6, &[]).await;
+    cluster.view.refresh().await.unwrap();
+    let bytes = noise(1_000_000, 2);
+    let (resume, resumed) = tokio::sync::oneshot::channel();
+    let rest = pieces(&bytes[100_000..], 50_000);
+    let rest = resumed.map(|_| rest).flatten_stream();
+    let body = pieces(&bytes[..100_000], 50_000).chain(rest).boxed();
+    let fail = async {
+        eventually(async || cluster.path.metrics().appended_bytes.get() > 0).await;
+        // It fails with several runs in flight, and is in no other volume.
+        cluster.nodes.at(12).stop_after_appends(2);
+        for first in 0..6 {
+            cluster.open(first, &[]).await;
+        }
+        cluster.view.refresh().await.unwrap();
+        resume.send(()).unwrap();
+    };
+    let (written, ()) = tokio::join!(cluster.path.write(cluster.body("key", body)), fail);
+    let written = written.unwrap();
+    let Place::Striped { extents, .. } = &written.blob.place else {
+        panic!("inline")
+    };
+    let [first, second] = &extents[..] else {
+        panic!("{extents:?}")
+    };
+    assert_eq!((first.volume, first.first_stripe), (failing.id, 0));
+    assert_ne!(second.volume, failing.id);
+    assert_eq!(second.first_stripe, first.stripes);
+    let stripes = u64::from(first.stripes + second.stripes);
+    assert_eq!(stripes, cluster.profile.stripes(bytes.len() as u64));
+    let state = || cluster.view.root().volumes[&failing.id].state;
+    eventually(async || state() == VolumeState::Suspended).await;
+    assert_eq!(
+        cluster.read(&content(&written), 0..u64::MAX).await.unwrap(),
+        bytes
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_write_moves_on_until_it_finds_the_one_volume_without_a_failing_member() {
     let cluster = Cluster::start(profile("4+2"), 12, |_| {}).await;
-    // Only one volume has no member that fails after three appends.
     for enclosure in 7..=12 {
         cluster.nodes.at(enclosure).stop_after_appends(3);
     }
@@ -47,12 +92,6 @@ async fn a_member_that_fails_ends_the_extent_and_its_volume_is_suspended() {
         .unwrap()
         .unwrap();
     assert!((0..6).all(|member| cluster.enclosure(&last, member) <= 6));
-    if extents.len() > 1 {
-        let failed = extents[0].volume;
-        let changes = cluster.view.changes();
-        let state = || changes.borrow().volumes[&failed].state;
-        eventually(async || state() == VolumeState::Suspended).await;
-    }
     for enclosure in 7..=12 {
         cluster.nodes.at(enclosure).stop_after_appends(u32::MAX);
         cluster.nodes.at(enclosure).start();
@@ -228,6 +267,32 @@ pub(super) async fn report_fill(cluster: &Cluster, percents: &[u64]) {
         };
         cluster.metadata.heartbeat(beat).await.unwrap();
     }
+}
+
+/// PROTOCOLS 15.
+#[tokio::test(start_paused = true)]
+async fn drives_without_room_make_a_cluster_full_before_they_report_it() {
+    let patient = |s: &mut PathSettings| {
+        s.volume_wait = Duration::from_secs(3600);
+        s.shun_time = s.volume_wait;
+    };
+    let cluster = Cluster::start(profile("2+1"), 4, patient).await;
+    report_fill(&cluster, &[91; 4]).await;
+    let bytes = noise(100_000, 1);
+    cluster.nodes.at(1).refuse(Some(ShardError::Full));
+    for _ in 0..4 {
+        cluster.write(&bytes, 50_000).await.unwrap();
+    }
+    cluster.nodes.at(2).refuse(Some(ShardError::Full));
+    let write = tokio::time::timeout(Duration::from_secs(60), cluster.write(&bytes, 50_000));
+    let error = write.await.expect("it does not wait").unwrap_err();
+    assert!(
+        matches!(&error, WriteError::NoVolume(why) if why == STORAGE_FULL),
+        "{error}"
+    );
+    let root = cluster.view.refresh().await.unwrap();
+    let mut states = root.volumes.values().map(|volume| volume.state);
+    assert!(states.all(|state| state == VolumeState::Open));
 }
 
 /// PROTOCOLS 15.

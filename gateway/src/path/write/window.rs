@@ -13,6 +13,7 @@ use enfilade_core::api::record::Extent;
 use enfilade_core::bugs::Bug;
 use enfilade_placement::{Volume, VolumeKind};
 use enfilade_storage_node::api::Owner;
+use enfilade_storage_node::api::error::ShardError;
 use parking_lot::Mutex;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -224,9 +225,11 @@ impl Window {
                     let volume = first.volume.id;
                     tracing::debug!(%volume, %failure, "append failed; switching volumes");
                     self.inner.metrics.extents_ended.inc();
-                    self.inner
-                        .volumes
-                        .failed(&first.volume, failure.drive, failure.fault());
+                    let volumes = &self.inner.volumes;
+                    match (&failure.error, failure.drive) {
+                        (ShardError::Full, Some(drive)) => volumes.lacks_room(&first.volume, drive),
+                        (_, drive) => volumes.failed(&first.volume, drive, failure.fault()),
+                    }
                     self.move_on().await?;
                 }
             }
