@@ -3,10 +3,11 @@
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 
-use enfilade_core::testing::eventually;
+use enfilade_core::testing::{check, eventually};
+use serde_json::Value;
 
 use crate::cluster::Cluster;
-use crate::objects::put;
+use crate::objects::{get, put};
 
 const TEXT: &[u8] = b"a frame of the film ";
 
@@ -30,8 +31,12 @@ async fn the_status_reports_a_stripe_with_more_corrupt_fragments_than_parity() {
     let mut cluster =
         Cluster::start(&["--profile", "2+1", "--enclosures", "3", "--drives", "1"]).await;
     let client = cluster.client();
-    client.create_bucket().bucket("film").send().await.unwrap();
+    let create = client.create_bucket().bucket("film");
+    let create = create.object_lock_enabled_for_bucket(true);
+    create.send().await.unwrap();
     put(&client, "film", "frame", &TEXT.repeat(6000)).await;
+    let located = cluster.admin(&["object", "where", "film/frame"]).await;
+    let version = located.unwrap()["version_id"].as_str().unwrap().to_owned();
     let drives = (1..=3).map(|id| cluster.data().join(format!("enclosures/{id}/drives")));
     assert!(drives.map(|folder| corrupt(&folder)).sum::<usize>() >= 2);
     let read = client.get_object().bucket("film").key("frame").send().await;
@@ -39,11 +44,46 @@ async fn the_status_reports_a_stripe_with_more_corrupt_fragments_than_parity() {
         read.unwrap_err().raw_response().unwrap().status().as_u16(),
         503
     );
+    put(&client, "film", "frame", b"a newer version").await;
     eventually(|| async { cluster.status().await["volumes"]["partly_unreadable"] == 1 }).await;
     let status = cluster.status().await;
     assert_eq!(status["tolerance_left"]["m"], 0);
     assert_eq!(status["volumes"]["at_risk"], 1);
-    let reasons = status["reasons"].to_string();
-    assert!(reasons.contains("film/frame"), "{reasons}");
+    names(&cluster, &format!("\"film/frame\" (version {version})")).await;
     cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_advice_for_a_corrupt_object_with_a_copy_on_a_tier_cures_it() {
+    let mut cluster =
+        Cluster::start(&["--profile", "2+1", "--enclosures", "3", "--drives", "1"]).await;
+    let (client, tier) = (cluster.client(), tempfile::tempdir().unwrap());
+    let run = async |line: &str| {
+        let arguments = Vec::from_iter(line.split(' '));
+        cluster.admin(&arguments).await.unwrap();
+    };
+    client.create_bucket().bucket("film").send().await.unwrap();
+    let bytes = TEXT.repeat(6000);
+    put(&client, "film", "frame", &bytes).await;
+    run(&format!("tier add COLD {}", tier.path().display())).await;
+    run("tier premigrate film --to COLD --wait").await;
+    let drives = (1..=3).map(|id| cluster.data().join(format!("enclosures/{id}/drives")));
+    assert!(drives.map(|folder| corrupt(&folder)).sum::<usize>() >= 2);
+    assert!(get(&client, "film", "frame").await == bytes);
+    names(&cluster, "(version null, also on a tier); one that is").await;
+    run("tier migrate film/frame --to COLD --wait").await;
+    run("tier recall film/frame --drop-remote --wait").await;
+    assert!(get(&client, "film", "frame").await == bytes);
+    eventually(|| async { cluster.status().await["volumes"]["partly_unreadable"] == 0 }).await;
+    cluster.stop().await;
+}
+
+/// Waits until a reason in the status contains a text.
+async fn names(cluster: &Cluster, text: &str) {
+    let has_text = |reason: &Value| reason.as_str().unwrap().contains(text);
+    eventually(|| async {
+        let reasons = cluster.status().await["reasons"].clone();
+        check(reasons, |all| all.as_array().unwrap().iter().any(has_text))
+    })
+    .await;
 }

@@ -4,7 +4,14 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use enfilade_core::api::content::blobs_of;
 use enfilade_core::api::damage::unreadable_blobs;
+use enfilade_core::api::key::ObjectKey;
+use enfilade_core::api::query::VersionsQuery;
+use enfilade_core::api::record::ObjectRecord;
+use enfilade_core::api::residency::CopyState;
+use enfilade_core::api::{MetadataClient, Result};
+use enfilade_placement::{BlobId, Volume};
 use futures::future::join_all;
 use tokio::time::timeout;
 
@@ -14,8 +21,13 @@ use crate::api::metadata::inventory::Inventory;
 /// The most blobs whose objects are named.
 const NAMES_MAX: usize = 20;
 
-/// A member that hangs must not hold up the status.
+/// The most versions of a key that are searched for a blob.
+const VERSIONS_MAX: u32 = 100;
+
+/// A member or a partition that hangs must not hold up the status.
 const TIMEOUT: Duration = Duration::from_secs(2);
+
+const ON_TIER: &str = "also on a tier";
 
 /// The reason for the status, unless no member names such an object.
 pub(crate) async fn reason(inventory: &Inventory, facts: &Facts) -> Option<String> {
@@ -25,10 +37,63 @@ pub(crate) async fn reason(inventory: &Inventory, facts: &Facts) -> Option<Strin
     });
     let mut lookups = Vec::new();
     for (volume, blob) in blobs.take(NAMES_MAX) {
-        lookups.push(timeout(TIMEOUT, inventory.object_of(volume, blob)));
+        lookups.push(describe(inventory, volume, blob));
     }
-    let found = join_all(lookups).await.into_iter().flatten().flatten();
-    let names = BTreeSet::from_iter(found.map(|name| format!("{name:?}")));
-    let names = Vec::from_iter(names).join(", ");
-    (!names.is_empty()).then(|| format!("objects are unreadable, such as {names}"))
+    let names = BTreeSet::from_iter(join_all(lookups).await.into_iter().flatten());
+    let advice = match names.iter().any(|(_, is_on_tier)| *is_on_tier) {
+        true => format!(
+            "; one that is {ON_TIER} is read from there, and `enfilade tier migrate` and then \
+             `enfilade tier recall` replace its local data"
+        ),
+        false => String::new(),
+    };
+    let names = Vec::from_iter(names.into_iter().map(|(name, _)| name)).join(", ");
+    (!names.is_empty()).then(|| format!("objects are unreadable, such as {names}{advice}"))
+}
+
+/// The key and the version that a blob belongs to, and whether a tier has a copy. The key alone
+/// would lead an operator to delete its current version.
+async fn describe(inventory: &Inventory, volume: &Volume, blob: BlobId) -> Option<(String, bool)> {
+    let owner = timeout(TIMEOUT, inventory.owner_of(volume, blob));
+    let at = owner.await.ok()??.at;
+    let name = format!("{}/{}", inventory.bucket(at.bucket), at.key);
+    let found = timeout(TIMEOUT, version_with(&*inventory.metadata, &at, blob)).await;
+    let Ok(Ok(Some(record))) = found else {
+        let text = format!("{name:?} (an upload, or a version that was not identified)");
+        return Some((text, false));
+    };
+    let version = match record.null_version {
+        true => "null".to_owned(),
+        false => record.stamp.to_string(),
+    };
+    let copies = record.residency().in_state(CopyState::Verified).count();
+    Some(match copies {
+        0 => (format!("{name:?} (version {version})"), false),
+        _ => (format!("{name:?} (version {version}, {ON_TIER})"), true),
+    })
+}
+
+/// The version of a key that references a blob, if it is among the newest.
+async fn version_with(
+    metadata: &dyn MetadataClient,
+    at: &ObjectKey,
+    blob: BlobId,
+) -> Result<Option<ObjectRecord>> {
+    let query = VersionsQuery {
+        prefix: at.key.clone(),
+        limit: VERSIONS_MAX,
+        ..VersionsQuery::default()
+    };
+    let listed = metadata.versions(at.bucket, query).await?.versions;
+    for version in listed.into_iter().filter(|it| it.object.key == at.key) {
+        let id = version.object.stamp.into();
+        let Some(record) = metadata.record(at, Some(id)).await? else {
+            continue;
+        };
+        let blobs = blobs_of(metadata, at.bucket, &at.key, &record).await?;
+        if blobs.iter().any(|one| one.id == blob) {
+            return Ok(Some(record));
+        }
+    }
+    Ok(None)
 }

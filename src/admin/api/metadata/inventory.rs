@@ -157,22 +157,22 @@ impl Inventory {
         self.metadata.dead(partition, volume, DEAD_MAX).await
     }
 
-    fn bucket(&self, id: BucketId) -> String {
+    /// The name of a bucket, or else its id.
+    pub(crate) fn bucket(&self, id: BucketId) -> String {
         let mut buckets = self.view.buckets.values();
         let known = buckets.find(|bucket| bucket.id == id);
         known.map_or_else(|| id.to_string(), |bucket| bucket.name.clone())
     }
 
-    /// The bucket and the key of a blob in a volume, if a member knows them.
-    pub(crate) async fn object_of(&self, volume: &Volume, blob: BlobId) -> Option<String> {
+    /// The owner of a blob in a volume, if a member knows it.
+    pub(crate) async fn owner_of(&self, volume: &Volume, blob: BlobId) -> Option<Owner> {
         let shape = Shape {
             blob,
             profile: volume.profile,
             layout: Layout::Full,
         };
         let mut held = self.members(volume, shape).await.into_iter().flatten();
-        let owner = held.find_map(|held| held.owner)?;
-        Some(format!("{}/{}", self.bucket(owner.at.bucket), owner.at.key))
+        held.find_map(|held| held.owner)
     }
 
     /// Selects the referenced blobs that have lost stripes.
