@@ -30,6 +30,9 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 /// this much older than the newest.
 const LATENESS_SECONDS: u64 = 60;
 
+/// The difference between two clocks that is tolerated.
+const SKEW_SECONDS: u64 = 60;
+
 /// The latest report of each enclosure of this process.
 static REPORTS: Mutex<BTreeMap<u32, Report>> = Mutex::new(BTreeMap::new());
 
@@ -212,14 +215,21 @@ pub(crate) async fn summary(view: &RootView, transport: &Transport) -> Option<Su
     })
 }
 
+/// Whether a Unix time is later than `now` by more than clocks may differ.
+pub const fn is_ahead(time: u64, now: u64) -> bool {
+    time > now.saturating_add(SKEW_SECONDS)
+}
+
 fn summarize(answers: &[Option<Report>], now: u64) -> Option<Summary> {
     let reports = || answers.iter().flatten();
     reports().next()?;
-    let newest = reports().filter_map(|report| report.newest_time).max();
+    // A backup that a wrong clock has dated ahead may be of any age.
+    let time_of = |report: &Report| report.newest_time.filter(|time| !is_ahead(*time, now));
+    let newest = reports().filter_map(time_of).max();
     let holders = reports().filter(|report| {
         let lag_max = report.interval_seconds.unwrap_or(u64::MAX);
         let lag_max = lag_max.saturating_add(LATENESS_SECONDS);
-        let reach = report.newest_time.map(|time| time.saturating_add(lag_max));
+        let reach = time_of(report).map(|time| time.saturating_add(lag_max));
         reach.is_some() && reach >= newest
     });
     Some(Summary {
@@ -337,6 +347,10 @@ mod tests {
         assert_eq!(summarize(&answers, 2680).unwrap().warning(), None);
         let warning = summarize(&answers, 2681).unwrap().warning().unwrap();
         assert!(warning.contains("backups are failing"), "{warning}");
+        let misdated = [answers[0], answers[2], report(4, Some(1_000_000))];
+        let summary = summarize(&misdated, 2681).unwrap();
+        assert_eq!(summary.warning(), Some(warning));
+        assert_eq!(summary.enclosures, [1, 3]);
     }
 
     /// A 4+2 cluster with one drive in each enclosure, given as chain and states.

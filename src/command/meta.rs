@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use anyhow::{Context as _, Result};
 use async_trait::async_trait;
 use clap::{Args, Subcommand};
+use enfilade_admin::backups::is_ahead;
 use enfilade_admin::client::AdminClient;
 use enfilade_admin::status::duration;
 use enfilade_cli::commands::{client, print, say};
@@ -148,6 +149,8 @@ async fn write(args: &BackupArgs) -> Result<()> {
 struct ListedBackup {
     folder: String,
     age_seconds: u64,
+    /// Whether a wrong clock has dated it, so that its age is unknown.
+    dated_ahead: bool,
     #[serde(flatten)]
     contents: BackupSummary,
 }
@@ -173,6 +176,7 @@ fn list(args: &ListArgs) -> Result<()> {
         .map(|backup| ListedBackup {
             folder: backup.folder.display().to_string(),
             age_seconds: backup.age_seconds(now_ms),
+            dated_ahead: is_ahead(backup.manifest.begun_ms / 1000, now_ms / 1000),
             contents: BackupSummary::of(&backup.manifest),
         })
         .collect();
@@ -190,7 +194,11 @@ fn list(args: &ListArgs) -> Result<()> {
     let mut rows = vec![["AGE", "SIZE", "FOLDER"].map(str::to_owned).to_vec()];
     for one in listed {
         let size = ByteSize::bytes(one.contents.bytes).to_string();
-        rows.push(vec![duration(one.age_seconds), size, one.folder]);
+        let age = match one.dated_ahead {
+            true => "dated ahead".to_owned(),
+            false => duration(one.age_seconds),
+        };
+        rows.push(vec![age, size, one.folder]);
     }
     say(&(render::table(&rows) + &changes))
 }
