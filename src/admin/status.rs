@@ -111,7 +111,10 @@ impl Facts {
 /// The status while the metadata service is unavailable.
 pub fn unknown(cause: &str, processes: &[model::Process]) -> model::Status {
     let mut status = model::Status {
-        reasons: vec![format!("the metadata service is unavailable: {cause}")],
+        reasons: vec![format!(
+            "the metadata service is unavailable: {cause}; start the nodes that hold its replicas, \
+             or if they run, see their own status or logs"
+        )],
         ..model::Status::default()
     };
     status

@@ -161,7 +161,8 @@ fn node<'a>(
     };
     if !examination.quorum {
         let problem = "the process cannot reach a quorum of the metadata replicas";
-        let advice = "start the nodes that hold metadata replicas, and open their metadata ports";
+        let advice = "start the nodes that hold metadata replicas, and open their metadata ports; \
+                      if they run, see their own status or logs";
         findings.add((Failure, "nodes"), &name, problem, advice);
     }
     Some((report, examination))
@@ -177,6 +178,7 @@ fn faulty_drives(findings: &mut Findings, drives: &[Drive], observations: &[Obse
     for drive in drives {
         let problem = match (drive.state.as_str(), probed.get(&drive.id)) {
             ("replaced", _) => continue,
+            ("foreign", _) if !drive.reason.is_empty() => drive.reason.clone(),
             ("gone" | "foreign", _) => "the node does not find the drive in its folder".to_owned(),
             ("unreported", _) => "the node does not report the drive".to_owned(),
             (_, Some(fault)) => format!("the drive fails a probe: {fault}"),

@@ -34,7 +34,7 @@ pub(crate) enum AttachError {
     Superblock(#[from] SuperblockError),
     /// Another holder of the same superblock attached first, or this is a stale copy. Needs an
     /// operator.
-    #[error("the drive is attached elsewhere, or this is a copy of it: {0}")]
+    #[error("the drive is attached elsewhere, or this is an old snapshot or a copy of it: {0}")]
     AttachedTwice(RootRefusal),
     #[error("the root group rejected the drive: {0}")]
     Refused(RootRefusal),
