@@ -4,14 +4,19 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
-use chaos_check::history::{Operation, Outcome};
+use chaos_check::history::{AUDITOR, Operation, Outcome};
+use chaos_check::tier::Fault;
 use futures::FutureExt as _;
-use futures::future::LocalBoxFuture;
+use futures::future::{LocalBoxFuture, try_join_all};
 use rand::seq::SliceRandom as _;
 use serde_json::json;
 use tokio::time::Instant;
 
-use super::{ADMIN, EXPIRY, GATEWAYS, GRACE, Scenario};
+use super::model::PLAIN;
+use super::settle::is_idle;
+use super::workload::Session;
+use super::{ADMIN, EXPIRY, GATEWAYS, GRACE, Scenario, TIERS};
+use crate::client::request;
 use crate::plan::Item;
 use crate::world::drive::SimDrive;
 use crate::world::network::Stall;
@@ -95,6 +100,41 @@ impl Scenario {
             self.check_fragments().await
         };
         recovers.await.context("after bad reads")
+    }
+
+    /// Reads and repairs while most downloads from a tier are corrupt. That must cost no copy.
+    pub(super) async fn repair_during_bad_downloads(&self) -> Result<()> {
+        if !self.plan.has(Item::TierLies) {
+            return Ok(());
+        }
+        let (name, tier) = (TIERS[0], &self.tiers[0]);
+        let migrate = json!({"action": "migrate", "bucket": PLAIN, "tier": name});
+        self.run_job(ADMIN, "tier-moves", migrate).await?;
+        self.occur(Item::TierLies, format_args!("{name}, lasting"));
+        // With every download corrupt, no job would get past the tier's marker.
+        tier.inject(Fault::CorruptDownload, 0.6);
+        let mut keys = self.model.borrow().keys.clone();
+        keys.retain(|(bucket, _)| *bucket == PLAIN);
+        let read = |(bucket, key)| {
+            let path = format!("{bucket}/{key}");
+            let session = Session::new(AUDITOR, Host::GATEWAY);
+            self.read(session, request("GET", &path), path)
+        };
+        try_join_all(keys.into_iter().map(read)).await?;
+        let path = format!("tiers/{name}/audit");
+        let repair = async || ADMIN.post(&path, json!({"repair": true})).await;
+        // It is refused while the tier counts as down.
+        self.within(10, repair).await.ok();
+        self.wait(15).await;
+        tier.stop_faults();
+        let recovers = async {
+            self.until("the audit ends", async || is_idle(ADMIN).await)
+                .await?;
+            self.repair_tiers(ADMIN, &[name]).await?;
+            self.rest().await?;
+            self.read_all(Host::GATEWAY).await
+        };
+        recovers.await.context("after bad downloads")
     }
 
     /// Keeps one tolerable fault in place, or none, and requires that every request succeeds.

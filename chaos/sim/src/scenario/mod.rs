@@ -159,6 +159,7 @@ impl Scenario {
         self.check_fragments().await?;
         self.lose_second_drive().await?;
         self.drain_during_bad_reads().await?;
+        self.repair_during_bad_downloads().await?;
         self.endure().await?;
         self.drill().await?;
         self.check_quota().await?;
