@@ -17,7 +17,7 @@ use enfilade_placement::{BlobId, DriveId, DriveState, Generation, VolumeId, Volu
 use futures::stream::{self, StreamExt};
 
 use crate::agent::Context;
-use crate::agent::gc::orphans::outside;
+use crate::agent::gc::orphans::drop_outside;
 use crate::api::read::InventoryBlob;
 use crate::engine::{Engine, EngineError, ShardKey};
 
@@ -183,10 +183,7 @@ async fn look_up(
     };
     let found = context.metadata.blob(&owner.at, held.blob).await?;
     if let Some(Place::Striped { extents, .. }) = found.map(|blob| blob.place) {
-        let needless = outside(engine, key, held.blob, &extents).await?;
-        if !needless.is_empty() {
-            engine.delete(key, held.blob, needless).await?;
-        }
+        return drop_outside(context, engine, key, held.blob, &extents).await;
     }
     Ok(())
 }

@@ -11,16 +11,18 @@ use std::time::Duration;
 
 use enfilade_core::api::class::ClassCatalog;
 use enfilade_core::api::command::{KeyOp, KeyReply, WriteRequest};
+use enfilade_core::api::error::MetadataError;
 use enfilade_core::api::pools::CATALOG_KINDS;
 use enfilade_core::api::record::Extent;
 use enfilade_core::api::space;
 use enfilade_core::client::documents::DocumentCache;
 use enfilade_core::env;
 use enfilade_placement::choose::is_below_fill_limit;
-use enfilade_placement::{Volume, VolumeId, VolumeKind};
+use enfilade_placement::{BlobId, Volume, VolumeId, VolumeKind};
 use futures::stream::{self, StreamExt};
 
 use crate::agent::Context;
+use crate::agent::repair::RepairError;
 use crate::agent::verify::faults;
 use crate::engine::{Engine, EngineError, Orphan, ShardKey};
 
@@ -232,9 +234,13 @@ async fn judge(
         }
         Ok(Ok(KeyReply::Referenced(extents))) => {
             engine.mark(key, vec![blob]).await?;
-            let outside = outside(engine, key, blob, &extents).await?;
-            if !outside.is_empty() {
-                engine.delete(key, blob, outside).await?;
+            match drop_outside(context, engine, key, blob, &extents).await {
+                Ok(()) => {}
+                Err(RepairError::Engine(error)) => return Err(error),
+                Err(error) => {
+                    tracing::debug!(%error, %blob, "failed to drop stray stripes");
+                    return Ok(false);
+                }
             }
         }
         Ok(Ok(other)) => tracing::error!(?other, "unexpected response to Condemn"),
@@ -247,11 +253,32 @@ async fn judge(
     Ok(true)
 }
 
-/// The shard's stripes of a blob that lie outside all its extents (PROTOCOLS 13).
-pub(crate) async fn outside(
+/// Deletes the shard's stripes of a blob that lie outside all its extents (PROTOCOLS 13).
+///
+/// If the volume has no extent of it, its ledger rows go first: once the stripes are gone, no
+/// member may know the owner that can tell that the rows are void.
+pub(in crate::agent) async fn drop_outside<E: From<EngineError> + From<MetadataError>>(
+    context: &Context,
     engine: &Arc<Engine>,
     key: ShardKey,
-    blob: enfilade_placement::BlobId,
+    blob: BlobId,
+    extents: &[Extent],
+) -> Result<(), E> {
+    let needless = outside(engine, key, blob, extents).await?;
+    if needless.is_empty() {
+        return Ok(());
+    }
+    if extents.iter().all(|extent| extent.volume != key.volume) {
+        faults::forget(context, &BTreeSet::from([(key.volume, blob)])).await?;
+    }
+    engine.delete(key, blob, needless).await?;
+    Ok(())
+}
+
+async fn outside(
+    engine: &Arc<Engine>,
+    key: ShardKey,
+    blob: BlobId,
     extents: &[Extent],
 ) -> Result<Vec<(u32, u32)>, EngineError> {
     let mut held = engine.stripes(key, blob).await?;

@@ -11,7 +11,7 @@ use enfilade_placement::{BlobId, Volume};
 use futures::stream::{self, StreamExt, TryStreamExt};
 
 use crate::agent::Context;
-use crate::agent::gc::orphans::outside;
+use crate::agent::gc::orphans::drop_outside;
 use crate::agent::repair::RepairError;
 use crate::agent::verify::faults;
 use crate::api::read::InventoryBlob;
@@ -125,10 +125,7 @@ async fn one(
     match record {
         Some(blob) => {
             if let Place::Striped { extents, .. } = &blob.place {
-                let needless = outside(engine, key, held.blob, extents).await?;
-                if !needless.is_empty() {
-                    engine.delete(key, held.blob, needless).await?;
-                }
+                drop_outside::<RepairError>(context, engine, key, held.blob, extents).await?;
             }
             Ok(match held.committed {
                 true => ReferenceStatus::Fine,

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use enfilade_core::api::damage;
 use enfilade_core::api::level::Level;
 use enfilade_core::api::moves::{MoveOrder, Reason};
+use enfilade_core::api::record::{Blob, Place};
 use enfilade_core::api::root::{LedgerRange, RootCommand, RootView};
 use enfilade_core::bugs::Bug;
 use enfilade_placement::{BlobId, DriveId, DriveState, Volume, VolumeState};
@@ -248,8 +249,16 @@ async fn need(
         };
         // No member may be left that knows the owner, and could tell that the blob is dead.
         let owner = held.owner.as_ref().filter(|_| !context.keeps_unnamed());
-        match owner {
-            Some(owner) if context.metadata.blob(&owner.at, blob).await?.is_none() => {
+        let record = match owner {
+            Some(owner) => Some(context.metadata.blob(&owner.at, blob).await?),
+            None => None,
+        };
+        match record {
+            // A failed append has left these stripes, and the write went on in another volume.
+            Some(Some(record)) if !has_extent_in(&record, volume) => {
+                faults::forget(context, &BTreeSet::from([(volume.id, blob)])).await?;
+            }
+            Some(None) => {
                 // Orphan collection decides, and removes the entry.
                 if !held.committed {
                     need = Need::Keep;
@@ -283,6 +292,13 @@ async fn need(
         true => Need::None,
         false => Need::Keep,
     })
+}
+
+fn has_extent_in(blob: &Blob, volume: &Volume) -> bool {
+    match &blob.place {
+        Place::Striped { extents, .. } => extents.iter().any(|one| one.volume == volume.id),
+        Place::Inline => false,
+    }
 }
 
 /// Drops a shard of a retired volume unless it is claimed (PROTOCOLS 19). Returns whether it was

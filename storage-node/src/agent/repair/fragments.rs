@@ -5,7 +5,7 @@ use enfilade_placement::BlobId;
 
 use super::{RepairError, ShardRepair};
 use crate::agent::Context;
-use crate::agent::gc::orphans::outside;
+use crate::agent::gc::orphans::drop_outside;
 use crate::api::Owner;
 use crate::api::read::InventoryBlob;
 use crate::api::shape::Shape;
@@ -78,11 +78,11 @@ impl ShardRepair {
             }
             other => other?,
         }
-        let needless = outside(engine, key, id, &extents).await?;
-        if !needless.is_empty() {
-            engine.delete(key, id, needless).await?;
-        }
-        Ok(())
+        // Not only this member's extents: the others of a shortened blob still need their rows.
+        let Place::Striped { extents, .. } = &blob.place else {
+            return drop_outside(context, engine, key, id, &[]).await;
+        };
+        drop_outside(context, engine, key, id, extents).await
     }
 
     /// Like [`Self::repair_blob`], for a blob of which the shard holds nothing and whose record was

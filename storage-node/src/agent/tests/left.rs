@@ -1,12 +1,15 @@
 //! The shard that a move leaves behind on its source (PROTOCOLS 21).
 
 use enfilade_core::api::moves::{Flip, Intent, Reason, Stage};
+use enfilade_core::api::record::{Blob, Place};
 use enfilade_core::api::root::{LedgerRange, RootCommand};
 use enfilade_core::testing::until;
 
 use super::moves::{SPARE, append_dead, begin, engine_of, now, sealed, until_moved};
 use super::ward::{Ward, root};
 use super::*;
+use crate::agent::gc::orphans::drop_outside;
+use crate::agent::repair::RepairError;
 
 /// Flips member 1 to the spare drive, whose node has stopped, and waits until its old node knows.
 async fn leave_behind(ward: &Ward, lacks: Vec<LedgerRange>) {
@@ -89,6 +92,48 @@ async fn a_shard_that_was_left_behind_closes_the_entry_of_a_dead_blob_that_only_
         .await;
         ward.stop().await;
     }
+}
+
+/// Gives member 1 the only stripe of a blob that is committed in another volume.
+async fn append_stray(ward: &Ward, like: &Blob) -> BlobId {
+    let mut blob = like.clone();
+    blob.id = append_dead(ward, 1, ward.volume.epoch).await;
+    let Place::Striped { extents, .. } = &mut blob.place else {
+        panic!("inline")
+    };
+    extents[0].volume = VolumeId::new(77);
+    ward.commit(&blob).await;
+    blob.id
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_shard_that_was_left_behind_closes_the_entry_of_a_stray_stripe() {
+    let (ward, written) = sealed().await;
+    let (old, stray) = (ward.engine(1), append_stray(&ward, &written[0].0).await);
+    leave_behind(&ward, vec![LedgerRange::stripes(stray, 0..=0)]).await;
+    ward.until_clear().await;
+    until("it is dropped", || async {
+        old.shard_stats(ward.key(1)).is_none()
+    })
+    .await;
+    ward.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_last_stray_stripe_takes_the_entries_of_other_members_with_it() {
+    let (ward, written) = sealed().await;
+    let stray = append_stray(&ward, &written[0].0).await;
+    ward.stations[&1].agent.context.stop.cancel();
+    let row = ward.row(0, LedgerRange::stripes(stray, 0..=0));
+    root(&ward.metadata, RootCommand::ReportFaults(vec![row])).await;
+    let context = &ward.stations[&2].agent.context;
+    until("it is known", || async { context.view().ledger_rows == 1 }).await;
+    let engine = ward.engine(1);
+    let dropped = drop_outside::<RepairError>(context, &engine, ward.key(1), stray, &[]);
+    dropped.await.unwrap();
+    assert_eq!(ward.ledger().await, []);
+    assert_eq!(engine.stripes(ward.key(1), stray).await.unwrap(), []);
+    ward.stop().await;
 }
 
 #[tokio::test(start_paused = true)]
