@@ -103,8 +103,25 @@ impl Scenario {
                 Err(_) => sleep(SECOND * 2 / 3).await,
             }
         }
+        self.follow_scan(admin, job).await;
         self.until("a job ends", async || has_ended(admin, job).await)
             .await
+    }
+
+    /// Waits while a job's scan advances, for up to an hour. With short pages, it takes longer than
+    /// the minutes for which a wait polls between its jumps.
+    async fn follow_scan(&self, admin: Admin, job: &Value) {
+        let path = format!("jobs/{}", job["id"].as_str().unwrap_or_default());
+        let mut scanned = None;
+        for _ in 0..360 {
+            let report = admin.get(&path).await.unwrap_or_default();
+            let now = report["scanned"].as_u64();
+            if report["state"] != "running" || now <= scanned {
+                return;
+            }
+            scanned = now;
+            self.wait(10).await;
+        }
     }
 
     /// Starts a job, and requires that it ends without a failure.
