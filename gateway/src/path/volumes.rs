@@ -168,7 +168,8 @@ impl Volumes {
 
     /// The root state, in which the drives without room are `full` if `kind` has no usable volume.
     fn root_with_refusals(&self, kind: VolumeKind) -> Arc<RootView> {
-        let (mut root, now) = (self.view.root(), self.env.clock.now());
+        let mut root = self.view.root();
+        let now = self.env.clock.now();
         if self.without_room.next_end(now).is_some() && self.pick(&root, kind).is_none() {
             for drive in Arc::make_mut(&mut root).topology.drives.values_mut() {
                 if drive.state.is_served() && self.without_room.contains(&drive.id, now) {

@@ -107,7 +107,8 @@ impl Scenario {
         if !self.plan.has(Item::TierLies) {
             return Ok(());
         }
-        let (name, tier) = (TIERS[0], &self.tiers[0]);
+        let name = TIERS[0];
+        let tier = &self.tiers[0];
         let migrate = json!({"action": "migrate", "bucket": PLAIN, "tier": name});
         self.run_job(ADMIN, "tier-moves", migrate).await?;
         self.occur(Item::TierLies, format_args!("{name}, lasting"));

@@ -253,7 +253,18 @@ impl Scenario {
                 self.idle(jump).await;
             }
         }
-        let last = self.within(60, &check).await;
+        // With short pages, a long queue outlasts the polls. It is followed while it moves.
+        let minutes = ((deadline - jumped).as_secs() / 60).min(60);
+        let mut last = self.within(60, &check).await;
+        for _ in 1..minutes {
+            let Some(before) = last.as_ref().err().map(|error| format!("{error:#}")) else {
+                break;
+            };
+            last = self.within(60, &check).await;
+            if matches!(&last, Err(error) if format!("{error:#}") == before) {
+                break;
+            }
+        }
         let deadline = humantime::format_duration(deadline);
         last.with_context(|| format!("it does not happen within {deadline} that {what}"))
     }

@@ -338,7 +338,8 @@ impl Scenario {
 
 fn garbage_is_gone(names: &[String]) -> Result<()> {
     let left = names.iter().find(|name| name.starts_with("objects/"));
-    ensure!(left.is_none(), "a tier still has {left:?}");
+    let count = names.len();
+    ensure!(left.is_none(), "a tier still has {left:?}, among {count}");
     Ok(())
 }
 
