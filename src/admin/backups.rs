@@ -1,22 +1,21 @@
 //! The state of scheduled backups, for metrics and `status`.
 
 pub mod changes;
-pub mod metrics;
-pub mod mirror;
-pub mod newest;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fmt;
-use std::sync::LazyLock;
 use std::time::Duration;
 
 use enfilade_core::api::root::RootView;
 use enfilade_core::env::Env;
 use enfilade_host::transport::Transport;
-use enfilade_placement::{DriveState, EnclosureId, EnclosureState};
-use parking_lot::Mutex;
+use enfilade_placement::EnclosureId;
+use enfilade_recovery::holders::{chosen, savers};
+use enfilade_recovery::progress::can_be_saved;
+pub use enfilade_recovery::reports::Report;
+use enfilade_recovery::reports::local_report;
+pub(crate) use enfilade_recovery::reports::{Request, local_reports, request_locally};
 use serde::{Deserialize, Serialize};
-use tokio::sync::watch;
 use utoipa::ToSchema;
 
 use crate::api::routes::Admin;
@@ -32,39 +31,6 @@ const LATENESS_SECONDS: u64 = 60;
 
 /// The difference between two clocks that is tolerated.
 const SKEW_SECONDS: u64 = 60;
-
-/// The latest report of each enclosure of this process.
-static REPORTS: Mutex<BTreeMap<u32, Report>> = Mutex::new(BTreeMap::new());
-
-/// A backup is due unless one began at or after this time, in milliseconds of Unix time.
-static REQUESTED_MS: LazyLock<watch::Sender<u64>> = LazyLock::new(|| watch::Sender::new(0));
-
-/// The backups of one enclosure: an element of `GET /admin/v1/backups`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Report {
-    /// The enclosure.
-    pub enclosure: u32,
-    /// The time between backups; none if they are off, or paused by a recovery.
-    pub interval_seconds: Option<u64>,
-    /// The Unix time at which its newest backup began.
-    pub newest_time: Option<u64>,
-    /// The same in milliseconds.
-    #[serde(default)]
-    pub newest_ms: Option<u64>,
-    /// Whether full backups are rare for their size, so that a restore relies on saved changes.
-    #[serde(default)]
-    pub rolls_forward: bool,
-    /// The saved changes of the enclosure's replicas.
-    #[serde(default)]
-    pub changes: Option<changes::Changes>,
-}
-
-/// The body of `POST /admin/v1/backups`. It holds an age, so that clocks need not agree.
-#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub(crate) struct Request {
-    /// Starts a backup unless one began within this time.
-    pub(crate) max_age_ms: Option<u64>,
-}
 
 /// The scheduled metadata backups.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
@@ -87,53 +53,6 @@ pub struct Summary {
     pub tier_overdue: bool,
 }
 
-pub fn publish(report: Report) {
-    let label = report.enclosure.to_string();
-    let gauge = |value: Option<u64>| i64::try_from(value.unwrap_or(0)).unwrap_or(i64::MAX);
-    let timestamp = metrics::TIMESTAMP.with_label_values(&[&label]);
-    timestamp.set(gauge(report.newest_time));
-    let interval = metrics::INTERVAL.with_label_values(&[&label]);
-    interval.set(gauge(report.interval_seconds));
-    metrics::FAILURES.with_label_values(&[&label]).inc_by(0);
-    REPORTS.lock().insert(report.enclosure, report);
-}
-
-pub fn withdraw(enclosure: EnclosureId) {
-    let label = enclosure.to_string();
-    let _ = metrics::TIMESTAMP.remove_label_values(&[&label]);
-    let _ = metrics::INTERVAL.remove_label_values(&[&label]);
-    REPORTS.lock().remove(&enclosure.get());
-    changes::withdraw(enclosure);
-}
-
-/// The reports of the enclosures of this process.
-pub(crate) fn local_reports() -> Vec<Report> {
-    let complete = |report: &Report| Report {
-        changes: changes::local(EnclosureId::new(report.enclosure)),
-        ..*report
-    };
-    REPORTS.lock().values().map(complete).collect()
-}
-
-/// The time, in milliseconds of Unix time, since which a backup must have begun.
-pub fn requested() -> watch::Receiver<u64> {
-    REQUESTED_MS.subscribe()
-}
-
-/// Passes a request to the enclosures of this process. Returns the age of their newest backup.
-pub(crate) fn request_locally(request: Request) -> Option<u64> {
-    let now_ms = Env::real().clock.wall_ms();
-    let newest = local_reports().into_iter().filter_map(|one| one.newest_ms);
-    let age_ms = newest.filter_map(|begun| now_ms.checked_sub(begun)).min();
-    if let Some(max) = request
-        .max_age_ms
-        .filter(|max| age_ms.is_none_or(|age| age > *max))
-    {
-        REQUESTED_MS.send_modify(|ms| *ms = now_ms.saturating_sub(max).max(*ms).min(now_ms));
-    }
-    age_ms
-}
-
 /// Passes a request to the enclosures that take backups. Returns the age of the state that both
 /// the newest backup and the saved changes have, as far as the cluster relies on them.
 pub(crate) async fn request(view: &RootView, admin: &Admin, ask: Request) -> Option<u64> {
@@ -141,7 +60,7 @@ pub(crate) async fn request(view: &RootView, admin: &Admin, ask: Request) -> Opt
     let reports = reports(view, transport, takers(view)).await;
     let any = |is: fn(&Report) -> bool| reports.iter().flatten().any(is);
     let is_off = any(|one| one.interval_seconds.is_none());
-    let are_saved = changes::can_be_saved(view) && !is_off;
+    let are_saved = can_be_saved(view) && !is_off;
     let changes_ms = match are_saved {
         true => {
             let asked = admin.clock.now();
@@ -155,7 +74,7 @@ pub(crate) async fn request(view: &RootView, admin: &Admin, ask: Request) -> Opt
         return changes_ms;
     }
     let one = async |id: EnclosureId| {
-        if REPORTS.lock().contains_key(&id.get()) {
+        if local_report(id).is_some() {
             return request_locally(ask);
         }
         let address = &view.topology.enclosures.get(&id)?.admin_address;
@@ -168,7 +87,7 @@ pub(crate) async fn request(view: &RootView, admin: &Admin, ask: Request) -> Opt
 }
 
 async fn report_of(view: &RootView, transport: &Transport, id: EnclosureId) -> Option<Report> {
-    let local = REPORTS.lock().get(&id.get()).copied();
+    let local = local_report(id);
     if local.is_some() {
         return local;
     }
@@ -285,42 +204,11 @@ impl fmt::Display for Summary {
     }
 }
 
-/// The m+1 enclosures that take backups: those with the lowest ids, spread over the chains, among
-/// the enclosures that run and have a healthy drive. m is the largest of any storage class.
-pub fn chosen(view: &RootView) -> Vec<EnclosureId> {
-    choose(view, &[DriveState::Healthy])
-}
-
-/// Like [`chosen`], but full drives count too. These save the changes of a single-process cluster.
-pub fn savers(view: &RootView) -> Vec<EnclosureId> {
-    choose(view, &[DriveState::Healthy, DriveState::Full])
-}
-
-fn choose(view: &RootView, states: &[DriveState]) -> Vec<EnclosureId> {
-    let drives = view.topology.drives.values();
-    let healthy = drives.filter(|drive| states.contains(&drive.state));
-    let with_drive: BTreeSet<EnclosureId> = healthy.map(|drive| drive.enclosure).collect();
-    let mut per_chain: BTreeMap<_, usize> = BTreeMap::new();
-    let mut ranked = Vec::new();
-    for enclosure in view.topology.enclosures.values() {
-        let runs = matches!(
-            enclosure.state,
-            EnclosureState::Up | EnclosureState::Suspect
-        );
-        if runs && with_drive.contains(&enclosure.id) {
-            let rank = per_chain.entry(enclosure.chain).or_default();
-            ranked.push((*rank, enclosure.id));
-            *rank += 1;
-        }
-    }
-    ranked.sort_unstable();
-    ranked.truncate(view.profile.map_or(0, |_| view.largest_parity() + 1));
-    ranked.into_iter().map(|(_, id)| id).collect()
-}
-
 #[cfg(test)]
 mod tests {
-    use enfilade_placement::{ChainId, Drive, DriveId, Enclosure, Generation};
+    use enfilade_placement::{
+        ChainId, Drive, DriveId, DriveState, Enclosure, EnclosureState, Generation,
+    };
 
     use super::*;
 

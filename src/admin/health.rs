@@ -158,7 +158,7 @@ impl Admin {
     }
 
     async fn unreadable_objects(&self, facts: &Facts) -> Option<String> {
-        let inventory = api::metadata::inventory::Inventory {
+        let inventory = enfilade_recovery::inventory::Inventory {
             view: facts.view.clone(),
             metadata: Arc::clone(self.metadata.get()?),
             nodes: Arc::clone(self.nodes.get()?),

@@ -30,7 +30,7 @@ pub mod server;
 pub mod signature;
 pub mod status;
 mod traffic;
-pub mod versions;
+mod workers;
 
 use async_trait::async_trait;
 

@@ -12,12 +12,13 @@ use std::collections::BTreeMap;
 
 use enfilade_host::hardware::{Device, DeviceHealth};
 use enfilade_placement::DriveId;
+pub use enfilade_recovery::model::{extents, recovery};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-pub use self::buckets::{bucket_settings, extents, import, nas, replication, survey};
+pub use self::buckets::{bucket_settings, import, nas, replication, survey};
 pub use self::cluster::roles::{MetaDevice, RoleLevel, Upgrade};
-pub use self::cluster::{directory, doctor, events, inline, jobs, join, keyring, recovery};
+pub use self::cluster::{directory, doctor, events, inline, jobs, join, keyring};
 pub use self::hardware::local::{
     FileSystem, LocalDoubt, LocalDrive, LocalQuery, LocalReport, Space, UnreachablePort,
 };

@@ -12,11 +12,10 @@ use enfilade_gateway::settings::ViewSettings;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
-use crate::api::hardware::{merges, predicted};
-use crate::api::metadata::restore_check;
 use crate::api::routes::Admin;
 use crate::model::Status;
 use crate::model::quotas::Quota;
+use crate::workers::{merges, predicted, restore_check};
 use crate::{events, hardware};
 
 /// How long a readiness request waits for a confirmation when the last one is too old.

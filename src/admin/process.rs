@@ -7,7 +7,7 @@ use prometheus::core::{Collector, Desc};
 use prometheus::proto::MetricFamily;
 use prometheus::{Counter, Gauge, Opts, Registry};
 
-use crate::backups::metrics as backup_metrics;
+use enfilade_recovery::metrics as backup_metrics;
 
 /// A collector that reads `/proc/self` on every scrape.
 pub(crate) struct ProcessMetrics {

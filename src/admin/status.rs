@@ -33,6 +33,7 @@ use enfilade_core::api::key::RowPrefix;
 use enfilade_core::api::query::{GroupStatus, Usage};
 use enfilade_core::api::roles::{RoleReport, SILENCE};
 use enfilade_core::api::root::{LedgerRow, RootView};
+pub use enfilade_host::plural::duration;
 use enfilade_placement::health::{Survival, survival};
 use enfilade_placement::replicas::tolerates;
 use enfilade_placement::{
@@ -465,18 +466,6 @@ fn group(id: PartitionId, facts: &Facts) -> model::Group {
                 applied: status.applied,
             })
             .collect(),
-    }
-}
-
-/// Formats a duration in at most its two largest units.
-pub fn duration(seconds: u64) -> String {
-    let (days, hours) = (seconds / 86_400, seconds / 3_600 % 24);
-    let (minutes, rest) = (seconds / 60 % 60, seconds % 60);
-    match (days, hours, minutes) {
-        (0, 0, 0) => format!("{rest} s"),
-        (0, 0, _) => format!("{minutes} min"),
-        (0, ..) => format!("{hours} h {minutes} min"),
-        (..) => format!("{days} d {hours} h"),
     }
 }
 

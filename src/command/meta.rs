@@ -19,9 +19,10 @@ use enfilade_core::env::Env;
 use enfilade_host::layout::{DATA_DEFAULT, Layout};
 use enfilade_host::settings::NodeConfig;
 use enfilade_placement::units::ByteSize;
+use enfilade_recovery::catalog;
 use serde::Serialize;
 
-use crate::role::{backups, restore};
+use crate::role::restore;
 use crate::up::description::Description;
 
 /// Subcommands of `meta`.
@@ -159,7 +160,7 @@ fn list(args: &ListArgs) -> Result<()> {
     let (drives, cluster) = if let Some(config) = &args.config {
         let config = NodeConfig::load(config)?;
         (
-            backups::drive_folders(&config),
+            catalog::drive_folders(&config),
             config.read_token()?.cluster,
         )
     } else {
@@ -171,7 +172,7 @@ fn list(args: &ListArgs) -> Result<()> {
         (description.drive_folders(&layout), description.cluster)
     };
     let now_ms = Env::real().clock.wall_ms();
-    let found = backups::list(&drives, cluster).into_iter();
+    let found = catalog::list(&drives, cluster).into_iter();
     let listed: Vec<ListedBackup> = found
         .map(|backup| ListedBackup {
             folder: backup.folder.display().to_string(),
@@ -183,7 +184,7 @@ fn list(args: &ListArgs) -> Result<()> {
     if args.json {
         return say(&format!("{}\n", serde_json::to_string_pretty(&listed)?));
     }
-    let changes = backups::newest_changes(cluster, (None, &drives), u64::MAX)?;
+    let changes = catalog::newest_changes(cluster, (None, &drives), u64::MAX)?;
     let changes = changes.map_or_else(String::new, |root| {
         let age = duration(now_ms.saturating_sub(root.saved_ms) / 1000);
         format!("the root group saved its changes {age} ago: see `meta restore --latest`\n")

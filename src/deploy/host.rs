@@ -27,6 +27,7 @@ use enfilade_host::settings::{
 };
 use enfilade_host::transport;
 use enfilade_placement::{ChainId, ClusterId, EnclosureId};
+use enfilade_recovery::catalog;
 use rustix::fs::Access;
 use rustix::process::umask;
 
@@ -37,7 +38,7 @@ use super::owner::Owner;
 use super::service::Service;
 use super::{CONFIG_DEFAULT, adoption};
 use crate::role::identity::Identity;
-use crate::role::{self, backups};
+use crate::role::{self};
 
 const LOCK: &str = "lock";
 
@@ -319,7 +320,7 @@ impl Host {
         let Some(owner) = &self.owner else {
             return Ok(());
         };
-        let mut paths = backups::drive_folders(config);
+        let mut paths = catalog::drive_folders(config);
         paths.extend([self.token_file(), self.credentials_file()]);
         paths.extend([self.log_folder(), config.folder.clone()]);
         let mut existing = paths.iter().filter(|path| path.exists());

@@ -25,8 +25,8 @@ use super::drives::format::{make_permanent, report};
 use super::drives::mounts::{FSTAB, Fstab, Mounts};
 use super::owner::Owner;
 use super::service::Service;
-use crate::role::backups::drive_folders;
 use crate::role::identity::Identity;
+use enfilade_recovery::catalog::drive_folders;
 
 /// A node and its configuration file.
 pub(super) struct LocalNode {

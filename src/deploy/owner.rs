@@ -10,12 +10,12 @@ use std::path::Path;
 use anyhow::{Context as _, Result, bail, ensure};
 use enfilade_host::os;
 use enfilade_host::settings::NodeConfig;
+use enfilade_recovery::catalog;
 use rustix::fs::{self, AtFlags, Dir, FileType, Gid, Mode, OFlags, Uid};
 use rustix::io::Errno;
 
 use super::CONFIG_DEFAULT;
 use super::service::output;
-use crate::role::backups;
 
 /// The user that the unit runs as.
 const USER: &str = "enfilade";
@@ -60,7 +60,7 @@ impl Owner {
     /// [`Owner::of`] the node that the unit runs, if `folder` is one of its drives.
     pub(crate) fn of_drive(folder: &Path) -> Option<Self> {
         let config = NodeConfig::load_file(Path::new(CONFIG_DEFAULT)).ok()?;
-        let (folder, drives) = (folder.canonicalize().ok()?, backups::drive_folders(&config));
+        let (folder, drives) = (folder.canonicalize().ok()?, catalog::drive_folders(&config));
         let is_same =
             |drive: &std::path::PathBuf| drive.canonicalize().is_ok_and(|it| it == folder);
         drives.iter().any(is_same).then(|| Self::of(&config))?

@@ -28,7 +28,7 @@ use super::drives::mounts::{Entry, Mounts};
 use super::drives::sharing::reserve;
 use super::node::LocalNode;
 use super::owner::Owner;
-use crate::role::backups::drive_folders;
+use enfilade_recovery::catalog::drive_folders;
 
 /// The interval between looks at the mounts.
 const PERIOD: Duration = Duration::from_secs(5);

@@ -1,4 +1,4 @@
-//! Counts in messages.
+//! Counts and durations in messages.
 
 use std::fmt::Display;
 
@@ -10,6 +10,18 @@ pub fn counted<N: Display + PartialEq + From<u8> + Copy>(
 ) -> String {
     let is_one = count == N::from(1);
     format!("{count} {}", if is_one { singular } else { plural })
+}
+
+/// Formats a duration in at most its two largest units.
+pub fn duration(seconds: u64) -> String {
+    let (days, hours) = (seconds / 86_400, seconds / 3_600 % 24);
+    let (minutes, rest) = (seconds / 60 % 60, seconds % 60);
+    match (days, hours, minutes) {
+        (0, 0, 0) => format!("{rest} s"),
+        (0, 0, _) => format!("{minutes} min"),
+        (0, ..) => format!("{hours} h {minutes} min"),
+        (..) => format!("{days} d {hours} h"),
+    }
 }
 
 #[cfg(test)]

@@ -1,6 +1,5 @@
 //! The roles that a process can run, and their start-up and shutdown order.
 
-pub(crate) mod backups;
 pub(crate) mod drives;
 pub(crate) mod extraction;
 pub(crate) mod gateway;

@@ -23,17 +23,18 @@ use enfilade_core::workers::Supervisor;
 use enfilade_gateway::Gateway;
 use enfilade_net::Listener;
 use enfilade_placement::{EnclosureId, Incarnation};
+use enfilade_recovery::catalog;
 use prometheus::Registry;
 
 use crate::deploy::owner::Owner;
 
-use crate::role::backups::{self, Scheduler};
 use crate::role::drives::{self, DeferredNodes, DriveSources, Node};
 use crate::role::extraction::{ExtractionWorker, Reader};
 use crate::role::gateway::{self, KeyService, S3Server};
 use crate::role::identity::Identity;
 use crate::role::incarnation;
 use crate::role::meta::{self, Bootstrapper, Meta};
+use enfilade_recovery::Scheduler;
 
 use claim::{Claim, Decision};
 use enfilade_admin::NoEnclosures;
@@ -88,7 +89,7 @@ pub(crate) async fn run(args: NodeArgs) -> Result<()> {
         owner.assume()?;
     }
     let (drives, cluster) = (
-        backups::drive_folders(&config),
+        catalog::drive_folders(&config),
         config.read_token()?.cluster,
     );
     let explain = |error: anyhow::Error| {
@@ -96,7 +97,7 @@ pub(crate) async fn run(args: NodeArgs) -> Result<()> {
         let needs_restore = cause.is_some_and(|cause| cause.is_corruption() || cause.is_set_back());
         match needs_restore && !args.supervised {
             true => {
-                backups::with_restore_steps(error, &drives, cluster, ("--config", &args.config))
+                catalog::with_restore_steps(error, &drives, cluster, ("--config", &args.config))
             }
             false => error,
         }
@@ -211,7 +212,7 @@ struct Process {
     peers: Arc<Peers>,
     node: Option<Node>,
     backups: Option<Scheduler>,
-    loader: Option<backups::Loader>,
+    loader: Option<enfilade_recovery::Loader>,
     shard_socket: Option<Listener>,
     s3_socket: Option<Listener>,
     s3: Option<S3Server>,
@@ -326,8 +327,8 @@ impl Process {
             self.workers.push(self.admin.follow_transport(Some(id)));
             self.start_node(id, drives).await?;
             let nodes = Vec::from_iter(self.node.as_ref().map(|node| Arc::clone(node.service())));
-            self.loader =
-                (self.meta.as_ref()).map(|meta| backups::start_loader(meta.service(), nodes));
+            self.loader = (self.meta.as_ref())
+                .map(|meta| enfilade_recovery::start_loader(meta.service(), nodes));
         } else {
             self.workers.push(self.admin.follow_transport(None));
         }
@@ -445,13 +446,14 @@ impl Process {
         nodes.follow(node.view(), &self.admin.transport, Some(&node));
         let _ = self.admin.nodes.set(nodes);
         self.admin.local.add(node.service());
-        let replicas = self.meta.as_ref().map(|meta| backups::Replicas {
-            admin: Arc::clone(&self.admin),
+        let replicas = self.meta.as_ref().map(|meta| enfilade_recovery::Replicas {
+            connector: self.admin.connector(),
             service: meta.service().clone(),
             is_shared: false,
         });
         self.backups = Some(Scheduler::start(
-            &node,
+            node.service(),
+            &node.view(),
             &self.metadata,
             self.config.backup,
             replicas,
@@ -643,7 +645,7 @@ async fn start_meta(
     let (peers, socket) = (Arc::clone(peers), socket.take());
     let settings = Settings {
         dir: meta.folder.clone(),
-        backups: backups::stores_of(&backups::drive_folders(config)),
+        backups: catalog::stores_of(&catalog::drive_folders(config)),
         ..limits.meta.clone()
     };
     let started = Meta::start(settings, replica, peers, env.clone(), socket).await?;

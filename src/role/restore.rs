@@ -20,10 +20,11 @@ use enfilade_host::lock::FolderLock;
 use enfilade_host::plural::counted;
 use enfilade_host::settings::NodeConfig;
 use enfilade_placement::{ClusterId, EnclosureId, Incarnation};
+use enfilade_recovery::catalog;
 
 use crate::deploy::owner::Owner;
 use crate::role::identity::Identity;
-use crate::role::{backups, incarnation, meta};
+use crate::role::{incarnation, meta};
 use crate::up;
 
 /// A metadata service that does not respond within this time counts as stopped.
@@ -116,7 +117,7 @@ pub(crate) async fn run(args: &RestoreArgs) -> Result<()> {
         Some(config) => {
             let config = NodeConfig::load(config)?;
             let owner = Owner::of(&config);
-            let drives = backups::drive_folders(&config);
+            let drives = catalog::drive_folders(&config);
             let made = node((from, &drives), &config, consent).await;
             // A restore that fails may have written files too.
             let handed = owner.map_or(Ok(()), |owner| hand_over(&owner, &config));
@@ -285,7 +286,7 @@ pub(crate) fn make(
             } else {
                 " from before --until, which may be too early"
             };
-            let root = backups::newest_changes(cluster, (folder, drives), until_ms)?;
+            let root = catalog::newest_changes(cluster, (folder, drives), until_ms)?;
             let folder = folder.unwrap_or(Path::new("the drives"));
             let root = root.with_context(|| {
                 format!(

@@ -15,9 +15,9 @@ use enfilade_host::settings::backup::BackupConfig;
 use enfilade_host::{files, os};
 use enfilade_placement::units::ByteSize;
 use enfilade_placement::{ChainId, DriveId, EnclosureId};
+use enfilade_recovery::catalog;
 use enfilade_storage_node::agent::Shelf;
 
-use crate::role::backups;
 use crate::role::drives::{self, EmbeddedDrive};
 use crate::up::description::{Description, Member};
 
@@ -104,7 +104,7 @@ impl ClusterSetup {
         }
         let drives = self.description.drive_folders(&self.layout);
         let target = ("--data", self.layout.root());
-        backups::with_restore_steps(error, &drives, self.token.cluster, target)
+        catalog::with_restore_steps(error, &drives, self.token.cluster, target)
     }
 
     /// The drives of an enclosure, as its node opens them.

@@ -9,9 +9,10 @@ use enfilade_host::files::{self, Secrecy};
 use enfilade_host::layout::Layout;
 use enfilade_placement::units::ByteSize;
 use enfilade_placement::{ChainId, ClusterId, DriveId, EnclosureId, Incarnation, Profile};
+use enfilade_recovery::catalog;
 use serde::{Deserialize, Serialize};
 
-use crate::role::{backups, incarnation};
+use crate::role::incarnation;
 use crate::up::args::UpArgs;
 
 const FORMAT: u32 = 1;
@@ -260,7 +261,7 @@ impl Description {
 
     /// The drive folders that exist, including those of drives that were added or moved.
     pub(crate) fn drive_folders(&self, layout: &Layout) -> Vec<PathBuf> {
-        backups::shelved_drives(self.members.iter().map(|member| layout.shelf(member.id)))
+        catalog::shelved_drives(self.members.iter().map(|member| layout.shelf(member.id)))
     }
 
     /// The chain with the fewest enclosures; ties go to the lowest id.

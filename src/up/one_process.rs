@@ -20,18 +20,19 @@ use enfilade_gateway::Gateway;
 use enfilade_host::files;
 use enfilade_host::run_file::{ProcessState, RunEnclosure};
 use enfilade_placement::EnclosureId;
+use enfilade_recovery::catalog;
 use enfilade_storage_node::api::Nodes;
 use enfilade_storage_node::client::in_process::LocalNodes;
 use enfilade_storage_node::host::Host;
 use parking_lot::Mutex;
 
-use crate::role::backups::{self, Loader, Replicas, Scheduler};
 use crate::role::drives::{self, DriveSources, EmbeddedDrive, Node};
 use crate::role::gateway;
 use crate::role::meta::{self, Meta, OPEN_VOLUMES};
 use crate::up::bootstrap::{ClusterSetup, is_removed};
 use crate::up::description::Member;
 use crate::up::{KEYRING_TIMEOUT, Startup, slow_drives};
+use enfilade_recovery::{Loader, Replicas, Scheduler};
 
 /// The enclosure whose folder holds the metadata.
 const META: EnclosureId = EnclosureId::new(1);
@@ -122,7 +123,7 @@ impl OneProcess {
         );
         *self.loader.lock() = self
             .service()
-            .map(|service| backups::start_loader(&service, nodes));
+            .map(|service| enfilade_recovery::start_loader(&service, nodes));
         let fresh = !setup.description.born;
         setup.all_joined()?;
         let nodes: Arc<dyn Nodes> = Arc::new(self.local.clone());
@@ -184,11 +185,17 @@ impl OneProcess {
         self.local_drives.add(node.service());
         let replicas = self.service().zip(self.admin.upgrade());
         let replicas = replicas.map(|(service, admin)| Replicas {
-            admin,
+            connector: admin.connector(),
             service,
             is_shared: true,
         });
-        let backups = Scheduler::start(&node, &self.metadata, setup.backup, replicas);
+        let backups = Scheduler::start(
+            node.service(),
+            &node.view(),
+            &self.metadata,
+            setup.backup,
+            replicas,
+        );
         self.nodes.lock().insert(id, (node, backups));
         Ok(())
     }
@@ -259,7 +266,7 @@ async fn start_meta(startup: &Startup, setup: &ClusterSetup) -> Result<Meta> {
     };
     let settings = Settings {
         dir: folder,
-        backups: backups::stores_of(&setup.description.drive_folders(&setup.layout)),
+        backups: catalog::stores_of(&setup.description.drive_folders(&setup.layout)),
         ..startup.limits.meta.clone()
     };
     let started = Meta::start(settings, replica, peers, startup.env.clone(), None).await?;

@@ -12,7 +12,7 @@ use super::{Finding, licence, root};
 /// For each of our packages the ones of ours that it may depend on. The arrows point one way:
 /// placement, crypto and query <- cluster/core <- storage-node <- gateway <- enfilade,
 /// cluster/core <- cluster <- enfilade, iam <- gateway,
-/// gateway <- src/host <- src/admin <- src/cli <- enfilade,
+/// gateway <- src/host <- src/recovery <- src/admin <- src/cli <- enfilade,
 /// net <- crypto <- remote <- gateway, and query <- formats <- gateway,
 /// remote <- nas <- src/cli, digest <- remote <- src/load <- enfilade, and digest <- cluster/core;
 /// nothing depends on chaos.
@@ -84,6 +84,19 @@ const ARROWS: &[(&str, &[&str])] = &[
         ],
     ),
     (
+        "src/recovery",
+        &[
+            "placement",
+            "crypto",
+            "remote",
+            "cluster/core",
+            "cluster",
+            "storage-node",
+            "gateway",
+            "src/host",
+        ],
+    ),
+    (
         "src/admin",
         &[
             "placement",
@@ -96,6 +109,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             "storage-node",
             "gateway",
             "src/host",
+            "src/recovery",
         ],
     ),
     (
@@ -127,6 +141,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             "storage-node",
             "gateway",
             "src/host",
+            "src/recovery",
             "src/admin",
             "src/cli",
             "src/load",

@@ -14,7 +14,7 @@ use crate::{EnclosureError, model};
 
 /// A failed request. It is sent as `{"error": "..."}` with its status code.
 #[derive(Debug)]
-pub(super) struct AdminError {
+pub(crate) struct AdminError {
     pub(super) status: StatusCode,
     pub(super) message: String,
 }
@@ -47,7 +47,7 @@ impl AdminError {
     }
 
     /// 500: the operation failed unexpectedly.
-    pub(super) fn internal(message: impl Display) -> Self {
+    pub(crate) fn internal(message: impl Display) -> Self {
         Self::new(StatusCode::INTERNAL_SERVER_ERROR, message)
     }
 

@@ -122,9 +122,9 @@ pub(super) fn query_value(uri: &http::Uri, name: &str) -> Option<String> {
 }
 
 /// Access to the cluster. Responds with 503 until the process has a metadata client.
-pub(super) struct Cluster {
-    pub(super) admin: Arc<Admin>,
-    pub(super) metadata: Arc<dyn MetadataClient>,
+pub(crate) struct Cluster {
+    pub(crate) admin: Arc<Admin>,
+    pub(crate) metadata: Arc<dyn MetadataClient>,
 }
 
 impl FromRequestParts<Arc<Admin>> for Cluster {
@@ -170,7 +170,7 @@ impl Cluster {
     }
 
     /// Gathers what planning needs: every volume, and the hardware that the processes report.
-    pub(super) async fn planning_facts(&self) -> Result<Facts, AdminError> {
+    pub(crate) async fn planning_facts(&self) -> Result<Facts, AdminError> {
         self.facts_with(Volumes::All, Sources::Processes).await
     }
 
@@ -185,13 +185,13 @@ impl Cluster {
     }
 
     /// Submits a command to the root group. A refusal becomes 404 or 409.
-    pub(super) async fn submit(&self, command: RootCommand) -> Result<RootReply, AdminError> {
+    pub(crate) async fn submit(&self, command: RootCommand) -> Result<RootReply, AdminError> {
         let request = RequestId::new(Env::real().random.next_u128());
         Ok(self.metadata.root(request, command).await??)
     }
 
     /// Like [`Self::submit`], with a timeout. The command may still be applied after a timeout.
-    pub(super) async fn submit_with_timeout(
+    pub(crate) async fn submit_with_timeout(
         &self,
         command: RootCommand,
     ) -> Result<RootReply, AdminError> {

@@ -21,6 +21,7 @@ use enfilade_host::credentials::RootCredentials;
 use enfilade_host::settings::access::AdminAccess;
 use enfilade_host::settings::audit::AuditSettings;
 use enfilade_host::transport::Transport;
+use enfilade_recovery::{Connector, Services};
 use enfilade_storage_node::api::Nodes;
 use prometheus::Registry;
 
@@ -111,7 +112,7 @@ pub struct Admin {
     pub(super) identity_edits: tokio::sync::Mutex<()>,
     /// Serves the searches of a process that does not have the gateway role.
     pub(super) search_gateway: tokio::sync::OnceCell<Arc<Gateway>>,
-    documents: OnceLock<DocumentCache>,
+    documents: OnceLock<Arc<DocumentCache>>,
 }
 
 /// A process that can bootstrap a cluster (PROTOCOLS 10).
@@ -210,10 +211,29 @@ impl Admin {
     /// # Errors
     /// As for [`Self::metadata`].
     pub fn documents(&self) -> Result<&DocumentCache, Starting> {
+        self.shared_documents().map(|cache| &**cache)
+    }
+
+    fn shared_documents(&self) -> Result<&Arc<DocumentCache>, Starting> {
         let metadata = self.metadata()?;
-        Ok(self
-            .documents
-            .get_or_init(|| DocumentCache::new(Arc::clone(metadata))))
+        let new = || Arc::new(DocumentCache::new(Arc::clone(metadata)));
+        Ok(self.documents.get_or_init(new))
+    }
+
+    /// The clients that backups and restores use.
+    pub(crate) fn services(&self) -> Result<Services, Starting> {
+        Ok(Services {
+            metadata: Arc::clone(self.metadata()?),
+            documents: Arc::clone(self.shared_documents()?),
+            nodes: self.nodes.get().cloned(),
+            keyring: self.keyring.clone(),
+        })
+    }
+
+    /// Like [`Self::services`], for workers that start before the clients exist.
+    pub fn connector(self: &Arc<Self>) -> Connector {
+        let admin = Arc::downgrade(self);
+        Arc::new(move || admin.upgrade()?.services().ok())
     }
 
     /// The last error of each remote that is failing for this process's gateway, by name, and

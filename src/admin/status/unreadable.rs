@@ -16,7 +16,7 @@ use futures::future::join_all;
 use tokio::time::timeout;
 
 use super::Facts;
-use crate::api::metadata::inventory::Inventory;
+use enfilade_recovery::inventory::Inventory;
 
 /// The most blobs whose objects are named.
 const NAMES_MAX: usize = 20;

@@ -6,7 +6,6 @@ use enfilade_host::plural::counted;
 use enfilade_placement::units::ByteSize;
 use enfilade_placement::{Drive, DriveState, Enclosure, EnclosureState, Profile};
 
-use crate::api::metadata::restore_check;
 use crate::model;
 use crate::status::drives::DriveReports;
 use crate::status::durability;
@@ -71,7 +70,7 @@ pub(super) fn reasons(
     reasons.extend(status.wrong_clocks.iter().map(super::clocks::reason));
     reasons.extend(data_reasons(status));
     reasons.extend(facts.inspection.doubts(true));
-    reasons.extend(restore_check::reason(&facts.documents, view));
+    reasons.extend(enfilade_recovery::check::reason(&facts.documents, view));
     reasons
 }
 

@@ -12,9 +12,8 @@ use enfilade_admin::status::ports;
 use enfilade_host::limits::{Deployment, LimitOverrides, Limits};
 use enfilade_host::settings::NodeConfig;
 use enfilade_host::{lock, os};
+use enfilade_recovery::catalog;
 use futures::future::join_all;
-
-use crate::role::backups;
 
 /// The default ports of `cluster create` and `join`.
 const DEFAULT_PORTS: [(&str, u16); 4] = [
@@ -35,7 +34,7 @@ pub(super) async fn check(
         Some(config) => config.limits()?,
         None => Limits::new(&LimitOverrides::default(), Deployment::Alone)?,
     };
-    drives.extend(config.map(backups::drive_folders).unwrap_or_default());
+    drives.extend(config.map(catalog::drive_folders).unwrap_or_default());
     for drive in &mut drives {
         *drive = std::path::absolute(&*drive)?;
     }

@@ -14,10 +14,9 @@ use enfilade_core::env::spawn_blocking;
 use enfilade_host::files::{self, Secrecy};
 use enfilade_host::settings::NodeConfig;
 use enfilade_placement::{ClusterId, EnclosureId};
+use enfilade_recovery::catalog;
 use enfilade_storage_node::drive::file::{BACKUPS, FileDrive};
 use tokio::task::JoinHandle;
-
-use crate::role::backups;
 
 const FILE: &str = "replicas.json";
 
@@ -82,7 +81,7 @@ impl Recorder {
 
 /// The backup folders of the node's drives, in which every release tolerates other files.
 fn stores(config: &NodeConfig, cluster: ClusterId) -> impl Iterator<Item = PathBuf> + use<> {
-    let drives = backups::drive_folders(config).into_iter();
+    let drives = catalog::drive_folders(config).into_iter();
     drives
         .filter(move |drive| FileDrive::look(drive).is_some_and(|found| found.cluster == cluster))
         .map(|drive| drive.join(BACKUPS))

@@ -5,8 +5,8 @@
 use std::path::PathBuf;
 
 use anyhow::{Result, ensure};
-use enfilade_admin::backups::newest::{self, Recency};
 use enfilade_cluster::backup::SavedRoot;
+use enfilade_recovery::newest::{self, Recency};
 
 use super::Saved;
 

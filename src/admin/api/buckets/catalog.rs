@@ -9,13 +9,13 @@ use tokio::time::timeout;
 
 use super::bucket_settings;
 use super::conversion_estimate;
-use super::extents;
 use crate::api::error::{AdminError, Reply};
 use crate::api::extract::{Cluster, Json, Param};
 use crate::api::table::Access::{Read, Write};
 use crate::api::table::{Route, get, post};
 use crate::health::FACTS_TIMEOUT;
 use crate::model;
+use enfilade_recovery::extents;
 
 /// The timeout for a page of extents, which reads hundreds of records.
 const EXTENTS_TIMEOUT: Duration = Duration::from_secs(60);

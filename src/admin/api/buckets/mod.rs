@@ -3,7 +3,6 @@
 mod bucket_settings;
 pub(super) mod catalog;
 mod conversion_estimate;
-pub mod extents;
 mod import;
 pub(super) mod nas;
 pub(super) mod replication;

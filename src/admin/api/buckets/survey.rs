@@ -20,11 +20,11 @@ use http::Uri;
 use tokio::time::timeout;
 
 use super::catalog::bucket_id;
-use super::extents::blobs_of;
 use crate::api::error::{AdminError, Reply};
 use crate::api::extract::{Cluster, Json, Param, query_value};
 use crate::health::FACTS_TIMEOUT;
 use crate::model::survey::{Breakdown, Sizes, SurveyPage};
+use enfilade_core::api::content::blobs_of;
 
 /// A page ends with the first version after this time.
 const PAGE_TIME: Duration = Duration::from_secs(2);

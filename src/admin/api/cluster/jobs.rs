@@ -56,7 +56,7 @@ pub(in crate::api) async fn start(cluster: &Cluster, spec: JobSpec) -> Result<Jo
         ..
     } = &spec
     {
-        crate::api::metadata::restore_check::settle(cluster, *bucket, prefix).await?;
+        crate::api::metadata::recovery::settle(cluster, *bucket, prefix).await?;
     }
     let id = jobs::submit(&*cluster.metadata, &Env::real(), spec).await?;
     describe(cluster, id).await

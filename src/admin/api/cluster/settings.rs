@@ -15,10 +15,10 @@ use crate::api::extract::{Cluster, Json};
 use crate::api::metadata::inline_moves::invalid_age;
 use crate::api::table::Access::{Read, Write};
 use crate::api::table::{Route, get, post};
-use crate::backups::mirror;
 use crate::health::FACTS_TIMEOUT;
 use crate::model;
 use crate::model::inline::InlineDays;
+use enfilade_recovery::mirror;
 
 pub(in crate::api) fn routes() -> Vec<Route> {
     let all =

@@ -79,7 +79,7 @@ async fn plan_remove(cluster: Cluster, Json(request): Json<MoveRequest>) -> Repl
 
 /// A hypothetical change to the cluster.
 #[derive(Debug, Clone)]
-pub(super) enum Change {
+pub(crate) enum Change {
     Add {
         drives: u32,
         capacity: Option<u64>,
@@ -125,14 +125,14 @@ pub(super) fn subjects(request: &MoveRequest) -> Result<Vec<Subject>, AdminError
 }
 
 /// A plan and its summary for the response.
-pub(super) struct DryRun {
+pub(crate) struct DryRun {
     plan: plan::Plan,
     pub(super) shown: model::Plan,
 }
 
 impl DryRun {
     /// The objections to a drain, if any.
-    pub(super) fn refusal(&self) -> Option<String> {
+    pub(crate) fn refusal(&self) -> Option<String> {
         let refusal = self.plan.allowed().err()?;
         let amount = match (refusal, self.shown.unplaced) {
             (Refusal::OneEnclosureLoses { .. }, _) => return Some(refusal.to_string()),
@@ -157,7 +157,7 @@ impl DryRun {
 ///
 /// # Errors
 /// 404 if the drive or enclosure does not exist; 500 if the planner panics.
-pub(super) async fn dry_run(facts: &Facts, change: &Change) -> Result<DryRun, AdminError> {
+pub(crate) async fn dry_run(facts: &Facts, change: &Change) -> Result<DryRun, AdminError> {
     let (topology, leaving) = changed(facts, change)?;
     let waiting = match change {
         Change::Fail(_) => BTreeMap::new(),

@@ -2,7 +2,5 @@
 
 pub(super) mod groups;
 pub(super) mod inline_moves;
-pub(crate) mod inventory;
-pub(super) mod recovery;
-pub(crate) mod restore_check;
+pub(crate) mod recovery;
 mod stubs;

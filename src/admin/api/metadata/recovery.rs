@@ -1,6 +1,5 @@
 //! Metadata export for backups, and recovery after a restore (PROTOCOLS 9).
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use axum::response::{IntoResponse, Response};
@@ -8,17 +7,16 @@ use enfilade_core::api::encoding::{decode, encode};
 use enfilade_core::api::level::Level;
 use enfilade_core::api::restore::ExportQuery;
 use enfilade_core::api::root::{RootCommand, RootView};
-use enfilade_placement::{Drive, EnclosureState};
+use enfilade_placement::{BucketId, Drive, EnclosureState};
+use enfilade_recovery::inventory::Inventory;
+use enfilade_recovery::{check, extents};
 use http::Method;
 use tokio::time::{Instant, timeout};
 
-use super::inventory::Inventory;
-use super::{restore_check, stubs};
+use super::stubs;
 use crate::api::buckets::catalog::bucket_id;
-use crate::api::buckets::extents;
 use crate::api::error::{AdminError, Reply};
 use crate::api::extract::{Cluster, Json, Param, RawBody};
-use crate::api::routes::Starting;
 use crate::api::table::Access::{Read, Write};
 use crate::api::table::{Route, get, internal, post};
 use crate::model::recovery::{FinishRequest, GonePage, NewerPage, NewerRequest, Recovery};
@@ -104,7 +102,8 @@ async fn gone(
     let page = async {
         let (mut referenced, versions) = extents::page(&*cluster.metadata, bucket, request).await?;
         referenced.blobs.retain(|blob| !blob.on_tier);
-        let lost = restore_check::lost_copies(&cluster, &inventory, (bucket, &name), versions);
+        let services = cluster.admin.services()?;
+        let lost = check::lost_copies(&services, &inventory, (bucket, &name), versions);
         let (versions, unchecked) = lost.await.map_err(AdminError::unavailable)?;
         Ok(Json(GonePage {
             blobs: inventory.gone(&name, &referenced.blobs).await?,
@@ -157,7 +156,7 @@ async fn finish(cluster: Cluster, Json(request): Json<FinishRequest>) -> Reply<R
 
 /// Whether a drive in service has yet to replay its journal and report its shards. Data that has
 /// moved since the backup looks lost until then.
-pub(super) fn awaits_reports(view: &RootView) -> bool {
+pub(crate) fn awaits_reports(view: &RootView) -> bool {
     let in_service = |drive: &&Drive| {
         let enclosure = view.topology.enclosures.get(&drive.enclosure);
         drive.state.is_served() && enclosure.is_some_and(|one| one.state < EnclosureState::Down)
@@ -181,11 +180,18 @@ async fn await_reports(cluster: &Cluster) -> Result<(), AdminError> {
     Ok(())
 }
 
-pub(super) async fn inventory(cluster: &Cluster) -> Result<Inventory, AdminError> {
-    let nodes = Arc::clone(cluster.admin.nodes.get().ok_or(Starting)?);
-    Ok(Inventory {
-        view: Arc::unwrap_or_clone(cluster.view().await?),
-        metadata: Arc::clone(&cluster.metadata),
-        nodes,
-    })
+async fn inventory(cluster: &Cluster) -> Result<Inventory, AdminError> {
+    let inventory = cluster.admin.services()?.inventory().await;
+    inventory.map_err(AdminError::unavailable)
+}
+
+/// Checks a prefix ahead of a recall or a pin; see [`check::settle`].
+pub(in crate::api) async fn settle(
+    cluster: &Cluster,
+    bucket: BucketId,
+    prefix: &str,
+) -> Result<(), AdminError> {
+    let services = cluster.admin.services()?;
+    let settled = check::settle(&services, bucket, prefix).await;
+    settled.map_err(AdminError::unavailable)
 }

@@ -22,9 +22,9 @@ use tokio::time::Instant;
 use crate::api::error::AdminError;
 use crate::api::extract::{Cluster, Json};
 use crate::api::routes::Starting;
-use crate::backups::newest::{self, Loaded, Recency, SavedState};
 use crate::client::AdminClient;
 use crate::status::duration;
+use enfilade_recovery::newest::{self, Loaded, Recency, SavedState};
 
 /// The time that a process has to read the root state and the ends of the logs on its drives.
 const READ_TIMEOUT: Duration = Duration::from_secs(60);

@@ -129,7 +129,7 @@ async fn check_unused(
     let mut running = jobs::unfinished(&documents).into_iter();
     let cause = if let Some(rule) = rule {
         format!("it is used by {rule}; change that first")
-    } else if crate::backups::mirror::tier(&documents).as_ref() == Some(name) {
+    } else if enfilade_recovery::mirror::tier(&documents).as_ref() == Some(name) {
         "it is the backup tier; run `enfilade settings set --backup-tier off` first".to_owned()
     } else if let Some(bucket) = transition {
         let named = root.buckets.values().find(|one| one.id == bucket);

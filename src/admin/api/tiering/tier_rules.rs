@@ -85,7 +85,7 @@ async fn change(
         Some(crate::api::cluster::jobs::start(&cluster, spec(Some(policy.to_json()))).await?)
     } else if request.start_job {
         if matches!(request.change, Change::Pin(_)) {
-            crate::api::metadata::restore_check::settle(&cluster, bucket, prefix).await?;
+            crate::api::metadata::recovery::settle(&cluster, bucket, prefix).await?;
         }
         // One command, so that the standing job never sees the rule without this job.
         let edit = policy.edit(bucket);

@@ -1,7 +1,6 @@
 //! The settings, usage, replication and import of buckets.
 
 pub mod bucket_settings;
-pub mod extents;
 pub mod import;
 pub mod nas;
 pub mod replication;

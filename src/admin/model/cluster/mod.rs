@@ -1,4 +1,4 @@
-//! The processes, keys, jobs and recovery of the cluster.
+//! The processes, keys and jobs of the cluster.
 
 pub mod directory;
 pub mod doctor;
@@ -7,5 +7,4 @@ pub mod inline;
 pub mod jobs;
 pub mod join;
 pub mod keyring;
-pub mod recovery;
 pub(super) mod roles;

@@ -30,12 +30,12 @@ const CONCURRENCY: usize = 32;
 const DEAD_MAX: usize = 1 << 20;
 
 /// Queries drives for their blobs and compares them with the metadata.
-pub(crate) struct Inventory {
+pub struct Inventory {
     /// The root state, for the topology, buckets and partitions.
-    pub(crate) view: RootView,
-    pub(crate) metadata: Arc<dyn MetadataClient>,
+    pub view: RootView,
+    pub metadata: Arc<dyn MetadataClient>,
     /// The storage nodes that serve the drives.
-    pub(crate) nodes: Arc<dyn Nodes>,
+    pub nodes: Arc<dyn Nodes>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -73,7 +73,7 @@ impl Inventory {
     ///
     /// # Errors
     /// When the metadata service is unavailable.
-    pub(crate) async fn newer(&self, from: Option<NewerCursor>) -> MetadataResult<NewerPage> {
+    pub async fn newer(&self, from: Option<NewerCursor>) -> MetadataResult<NewerPage> {
         let (first, after) = match from {
             None => (0, None),
             Some(from) => (from.volume, from.blob.and_then(|blob| blob.parse().ok())),
@@ -158,14 +158,14 @@ impl Inventory {
     }
 
     /// The name of a bucket, or else its id.
-    pub(crate) fn bucket(&self, id: BucketId) -> String {
+    pub fn bucket(&self, id: BucketId) -> String {
         let mut buckets = self.view.buckets.values();
         let known = buckets.find(|bucket| bucket.id == id);
         known.map_or_else(|| id.to_string(), |bucket| bucket.name.clone())
     }
 
     /// The owner of a blob in a volume, if a member knows it.
-    pub(crate) async fn owner_of(&self, volume: &Volume, blob: BlobId) -> Option<Owner> {
+    pub async fn owner_of(&self, volume: &Volume, blob: BlobId) -> Option<Owner> {
         let shape = Shape {
             blob,
             profile: volume.profile,
@@ -179,11 +179,7 @@ impl Inventory {
     ///
     /// # Errors
     /// When the metadata service is unavailable.
-    pub(crate) async fn gone(
-        &self,
-        bucket: &str,
-        named: &[BlobPlace],
-    ) -> MetadataResult<Vec<GoneBlob>> {
+    pub async fn gone(&self, bucket: &str, named: &[BlobPlace]) -> MetadataResult<Vec<GoneBlob>> {
         let extents = named.iter().flat_map(|blob| &blob.extents);
         let ids: BTreeSet<VolumeId> = extents.map(|extent| VolumeId::new(extent.volume)).collect();
         let ids: Vec<VolumeId> = ids.into_iter().collect();

@@ -182,19 +182,29 @@ impl backup::Source for MeteredSource<'_> {
 
 #[cfg(test)]
 mod tests {
-    use enfilade_placement::{ClusterId, DriveId};
+    use enfilade_core::api::restore::FIRST_LIFE;
+    use enfilade_placement::{ClusterId, DriveId, Generation};
     use enfilade_storage_node::drive::file::{BACKUPS, FileDrive};
+    use enfilade_storage_node::drive::superblock::Superblock;
     use enfilade_storage_node::host::Host;
     use enfilade_storage_node::settings::Settings;
 
     use super::*;
-    use crate::role::drives;
 
     #[test]
     fn backups_count_as_used_space_and_leftovers_are_removed() {
         let root = tempfile::tempdir().unwrap();
         let id = DriveId::new(1);
-        drives::format(root.path(), id, ClusterId::new(1)).unwrap();
+        let superblock = Superblock {
+            revision: 1,
+            cluster: ClusterId::new(1),
+            incarnation: FIRST_LIFE,
+            drive: id,
+            file_system: 0,
+            generation: Generation::default(),
+            pending: None,
+        };
+        FileDrive::format(root.path(), &superblock).unwrap();
         for name in ["backup-1", PARTIAL] {
             let folder = root.path().join(BACKUPS).join(name);
             fs::create_dir_all(&folder).unwrap();

@@ -4,10 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::Result;
-use enfilade_admin::api::routes::Admin;
-use enfilade_admin::backups::mirror::{Mirror, Source};
-use enfilade_admin::backups::{changes as progress, metrics, savers};
+use anyhow::{Context as _, Result};
 use enfilade_cluster::backup::{self, BasePolicy, ChainDrive, Recorder};
 use enfilade_cluster::server::MetadataService;
 use enfilade_core::api::level::Level;
@@ -20,6 +17,10 @@ use enfilade_storage_node::engine::Engine;
 use enfilade_storage_node::server::StorageNode;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
+
+use crate::holders::savers;
+use crate::mirror::{Mirror, Source};
+use crate::{Connector, metrics, progress};
 
 /// The pause between two rounds. A restore loses the changes of up to two.
 const PERIOD: Duration = Duration::from_secs(5);
@@ -47,7 +48,7 @@ const TIGHT: (u64, u64) = (88, 32);
 #[derive(Clone)]
 pub(super) struct Workers {
     pub(super) env: Env,
-    pub(super) admin: Arc<Admin>,
+    pub(super) connector: Connector,
     pub(super) service: MetadataService,
     pub(super) node: Arc<StorageNode>,
     pub(super) view: watch::Receiver<Arc<RootView>>,
@@ -206,7 +207,8 @@ impl Workers {
             let Some(view) = view else { continue };
             let began_ms = self.env.clock.wall_ms();
             let round = async {
-                if !mirror.open(&self.admin, &view).await? {
+                let services = (self.connector)().context("the node is starting")?;
+                if !mirror.open(&services, &view).await? {
                     return Ok(true);
                 }
                 let interval = self.config.interval.0.unwrap_or(Duration::MAX);
@@ -256,7 +258,7 @@ fn chain_drive(engine: &Engine) -> Option<ChainDrive> {
 
 /// Does a process's part of a restore in which the nodes load the partitions. `nodes` have the
 /// drives.
-pub(crate) fn start_loader(service: &MetadataService, nodes: Vec<Arc<StorageNode>>) -> Loader {
+pub fn start_loader(service: &MetadataService, nodes: Vec<Arc<StorageNode>>) -> Loader {
     let service = service.clone();
     Loader(tokio::spawn(async move {
         let (mut logged, clock) = (String::new(), &service.env().clock);
@@ -290,7 +292,7 @@ pub(crate) fn start_loader(service: &MetadataService, nodes: Vec<Arc<StorageNode
 }
 
 /// The task of [`start_loader`], which ends when this is dropped.
-pub(crate) struct Loader(tokio::task::JoinHandle<()>);
+pub struct Loader(tokio::task::JoinHandle<()>);
 
 impl Drop for Loader {
     fn drop(&mut self) {

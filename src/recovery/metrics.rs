@@ -29,7 +29,7 @@ pub static FAILURES: LazyLock<IntCounterVec> = LazyLock::new(|| {
 ///
 /// # Errors
 /// When the registry already has them.
-pub(crate) fn register(registry: &Registry) -> prometheus::Result<()> {
+pub fn register(registry: &Registry) -> prometheus::Result<()> {
     registry.register(Box::new(TIMESTAMP.clone()))?;
     registry.register(Box::new(INTERVAL.clone()))?;
     registry.register(Box::new(FAILURES.clone()))

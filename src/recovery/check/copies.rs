@@ -12,8 +12,8 @@ use enfilade_remote::s3::S3Client;
 use enfilade_remote::{RemoteError, TierStore};
 use parking_lot::Mutex;
 
-use super::{DataState, admin_error};
-use crate::api::extract::Cluster;
+use super::DataState;
+use crate::Services;
 
 #[derive(Clone)]
 enum Client {
@@ -29,9 +29,9 @@ pub(super) struct Copies {
 }
 
 impl Copies {
-    pub(super) async fn open(cluster: &Cluster, covers_migrated: bool) -> Result<Self> {
-        let all = remotes::all(&*cluster.documents().await.map_err(admin_error)?);
-        let keyring = cluster.admin.keyring.clone();
+    pub(super) async fn open(services: &Services, covers_migrated: bool) -> Result<Self> {
+        let all = remotes::all(&*services.documents().await?);
+        let keyring = services.keyring.clone();
         let open = move |remote: Remote| {
             let client = match remote.kind {
                 RemoteKind::Tier => Client::Tier(remote.open_tier(&keyring).ok()?),

@@ -9,8 +9,7 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
-use enfilade_admin::api::buckets::extents::blobs_of;
-use enfilade_admin::versions::VersionWalk;
+use enfilade_core::api::content::blobs_of;
 use enfilade_core::api::document::{Document, DocumentKey};
 use enfilade_core::api::encoding::{decode, encode};
 use enfilade_core::api::journal::{JournalOp, LocalBlob, Location, copies_needed, holders};
@@ -23,6 +22,7 @@ use enfilade_placement::{BucketId, PartitionId, VolumeId, VolumeState};
 use futures::stream::{self, StreamExt as _, TryStreamExt as _};
 
 use super::{DriveJournal, POLL, RETRY};
+use crate::versions::VersionWalk;
 
 /// Moves are not worth a new snapshot until they take this many bytes, and as many as the last one.
 const MOVES_MIN: u64 = 256 << 10;

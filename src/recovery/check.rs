@@ -6,14 +6,13 @@
 mod copies;
 
 use std::collections::BTreeSet;
-use std::sync::Weak;
 use std::time::Duration;
 
 use anyhow::Result;
 use enfilade_core::api::command::{KeyOp, WriteRequest};
+use enfilade_core::api::content::blobs_of;
 use enfilade_core::api::document::{DocumentEdit, DocumentKey, Documents};
 use enfilade_core::api::extension::Amendment;
-use enfilade_core::api::journal::holders;
 use enfilade_core::api::level::Level;
 use enfilade_core::api::record::{ObjectRecord, VersionKind};
 use enfilade_core::api::residency::CopyState;
@@ -28,12 +27,9 @@ use futures::stream::{self, StreamExt as _};
 use serde::{Deserialize, Serialize};
 
 use self::copies::Copies;
-use super::inventory::Inventory;
-use super::recovery::{awaits_reports, inventory};
-use crate::api::buckets::extents::{Keyed, blobs_of, place};
-use crate::api::error::AdminError;
-use crate::api::extract::Cluster;
-use crate::api::routes::Admin;
+use crate::Services;
+use crate::extents::{Keyed, place};
+use crate::inventory::Inventory;
 use crate::model::recovery::GoneVersion;
 use crate::versions::VersionWalk;
 
@@ -42,9 +38,6 @@ const KIND: &str = "restore-check";
 
 /// The number of objects that are named.
 const NAMES_MAX: usize = 10;
-
-/// The least pause between two passes. It is also at least ten times the duration of the last.
-const PAUSE: Duration = Duration::from_secs(2);
 
 /// The interval at which a pass stores its position.
 const CHECKPOINT: Duration = Duration::from_secs(60);
@@ -108,70 +101,29 @@ impl Check {
         })
     }
 
-    async fn store(&self, cluster: &Cluster) -> Result<()> {
+    async fn store(&self, services: &Services) -> Result<()> {
         let edit = DocumentEdit::put(DocumentKey::cluster(KIND, ""), serde_json::to_vec(self)?);
-        let documents = cluster.admin.documents().map_err(admin_error)?;
-        documents.edit(&Env::real(), vec![edit], None).await??;
-        Ok(())
+        services.edit(edit).await
     }
 }
 
-fn admin_error(error: impl Into<AdminError>) -> anyhow::Error {
-    anyhow::anyhow!(error.into().message)
-}
-
 /// Whether records may name local data that a restore has left behind.
-fn is_in_doubt(documents: &Documents, view: &RootView) -> bool {
+pub fn is_in_doubt(documents: &Documents, view: &RootView) -> bool {
     view.incarnation > FIRST_LIFE
         && Level::new(view.level) >= Level::SECOND
         && Check::load(documents, view).last != Some(Findings::default())
 }
 
 /// The reason for the status, if the restore has left versions unreadable.
-pub(crate) fn reason(documents: &Documents, view: &RootView) -> Option<String> {
+pub fn reason(documents: &Documents, view: &RootView) -> Option<String> {
     let Check { last, running, .. } = Check::load(documents, view);
     last.or(running.map(|(_, findings)| findings))?.describe()
 }
 
-/// Runs the check in the process that serves the first holder of the journal.
-pub(crate) async fn run(admin: Weak<Admin>, env: Env) {
-    let mut took = Duration::ZERO;
-    loop {
-        env.clock.sleep(PAUSE.max(took * 10)).await;
-        took = Duration::ZERO;
-        let Some(admin) = admin.upgrade().filter(|one| one.ready.get().is_some()) else {
-            continue;
-        };
-        let (began, view) = (env.clock.now(), admin.monitor.view());
-        let Some(metadata) = admin.metadata.get().cloned() else {
-            continue;
-        };
-        if is_due(&admin, &view) {
-            match pass(&Cluster { admin, metadata }, &env).await {
-                // The end of the recovery is worth a pass of its own.
-                Ok(()) if view.is_recovering() => {}
-                Ok(()) => took = env.clock.now().saturating_sub(began),
-                Err(error) => tracing::debug!(%error, "failed to check the restored versions"),
-            }
-        }
-    }
-}
-
-fn is_due(admin: &Admin, view: &RootView) -> bool {
-    let documents = admin.documents().map(|documents| documents.current());
-    if !documents.is_ok_and(|documents| is_in_doubt(&documents, view)) {
-        return false;
-    }
-    let first = holders(view).first().copied();
-    let first = first.and_then(|drive| view.topology.drives.get(&drive));
-    first.is_some_and(|drive| admin.local.enclosures().contains(&drive.enclosure.get()))
-        && !awaits_reports(view)
-}
-
 /// Checks every version, from where the last attempt stopped.
-async fn pass(cluster: &Cluster, env: &Env) -> Result<()> {
-    let view = cluster.view().await.map_err(admin_error)?;
-    let documents = cluster.documents().await.map_err(admin_error)?;
+pub async fn pass(services: &Services, env: &Env) -> Result<()> {
+    let view = services.view().await?;
+    let documents = services.documents().await?;
     if !is_in_doubt(&documents, &view) {
         return Ok(());
     }
@@ -180,7 +132,7 @@ async fn pass(cluster: &Cluster, env: &Env) -> Result<()> {
     buckets.sort_unstable();
     drop((view, documents));
     let covers_migrated = check.last.as_ref().is_none_or(|last| last.unconfirmed > 0);
-    let copies = Copies::open(cluster, covers_migrated).await?;
+    let copies = Copies::open(services, covers_migrated).await?;
     let (cursor, findings) = check.running.clone().unzip();
     let (mut findings, mut stored) = (findings.unwrap_or_default(), env.clock.now());
     for bucket in buckets {
@@ -189,13 +141,13 @@ async fn pass(cluster: &Cluster, env: &Env) -> Result<()> {
             Some(cursor) if bucket == cursor.bucket => VersionWalk::after(cursor.clone()),
             _ => VersionWalk::new(bucket, ""),
         };
-        while let Some(versions) = walk.next(&*cluster.metadata).await? {
-            examine(cluster, &copies, bucket, &versions, &mut findings).await?;
+        while let Some(versions) = walk.next(&*services.metadata).await? {
+            examine(services, &copies, bucket, &versions, &mut findings).await?;
             if let Some(last) = versions.last()
                 && env.clock.now() > stored + CHECKPOINT
             {
                 check.running = Some((last.cursor(bucket), findings.clone()));
-                check.store(cluster).await?;
+                check.store(services).await?;
                 stored = env.clock.now();
             }
         }
@@ -207,7 +159,7 @@ async fn pass(cluster: &Cluster, env: &Env) -> Result<()> {
     };
     match ended == check {
         true => Ok(()),
-        false => ended.store(cluster).await,
+        false => ended.store(services).await,
     }
 }
 
@@ -251,13 +203,13 @@ async fn probe(
 }
 
 async fn examine(
-    cluster: &Cluster,
+    services: &Services,
     copies: &Copies,
     bucket: BucketId,
     versions: &[ScannedVersion],
     findings: &mut Findings,
 ) -> Result<()> {
-    let inventory = inventory(cluster).await.map_err(admin_error)?;
+    let inventory = services.inventory().await?;
     let mut buckets = inventory.view.buckets.values();
     let Some(bucket) = buckets.find(|one| one.id == bucket) else {
         return Ok(());
@@ -289,7 +241,7 @@ async fn examine(
             let may_change = state == DataState::Gone
                 && remote == DataState::Readable
                 && !inventory.view.is_recovering();
-            let is_marked = may_change && mark_migrated(cluster, bucket, version).await?;
+            let is_marked = may_change && mark_migrated(services, bucket, version).await?;
             findings.on_tiers += u64::from(!is_marked);
             continue;
         }
@@ -304,8 +256,8 @@ async fn examine(
 
 /// The versions that depend on remote copies which are gone, and the number of those whose remote
 /// did not respond.
-pub(super) async fn lost_copies(
-    cluster: &Cluster,
+pub async fn lost_copies(
+    services: &Services,
     inventory: &Inventory,
     (bucket, name): (BucketId, &str),
     mut versions: Vec<Keyed>,
@@ -320,7 +272,7 @@ pub(super) async fn lost_copies(
     let mut records: Vec<_> = versions.iter().map(|(key, it)| (&**key, it)).collect();
     let mut states = probe(inventory, bucket, &records).await?.into_iter();
     records.retain(|(_, record)| states.next() != Some(DataState::Readable) || !record.is_local());
-    let copies = Copies::open(cluster, true).await?;
+    let copies = Copies::open(services, true).await?;
     let requests = Vec::from_iter(records.iter().map(|(key, it)| copies.state(key, it)));
     let responses = stream::iter(requests).buffered(CONCURRENCY).boxed();
     let responses: Vec<DataState> = responses.collect().await;
@@ -343,7 +295,7 @@ pub(super) async fn lost_copies(
 
 /// Takes the lost blobs out of a version that has a verified copy. `false` if it has changed.
 async fn mark_migrated(
-    cluster: &Cluster,
+    services: &Services,
     bucket: &Bucket,
     ScannedVersion { key, record, .. }: &ScannedVersion,
 ) -> Result<bool> {
@@ -363,43 +315,39 @@ async fn mark_migrated(
             change: Amendment::DropLocal { class, keep },
         },
     };
-    Ok(cluster.metadata.write(request).await?.is_ok())
+    Ok(services.metadata.write(request).await?.is_ok())
 }
 
 /// Whether a restore has left a version's record with local data that is gone.
-pub(in crate::api) async fn has_lost_local(
-    cluster: &Cluster,
+pub async fn has_lost_local(
+    services: &Services,
     bucket: BucketId,
     (key, record): (&str, &ObjectRecord),
-) -> Result<bool, AdminError> {
-    if !is_in_doubt(&*cluster.documents().await?, &*cluster.view().await?) {
+) -> Result<bool> {
+    if !is_in_doubt(&*services.documents().await?, &*services.view().await?) {
         return Ok(false);
     }
-    let states = probe(&inventory(cluster).await?, bucket, &[(key, record)]).await;
-    Ok(states.map_err(AdminError::unavailable)? == [DataState::Gone])
+    let states = probe(&services.inventory().await?, bucket, &[(key, record)]).await;
+    Ok(states? == [DataState::Gone])
 }
 
 /// Checks a prefix ahead of a recall or a pin, whose job passes over versions that count as local.
 /// The job then recalls those that a tier has, and fails for the others. What the time does not
 /// suffice for is left to the passes.
-pub(in crate::api) async fn settle(
-    cluster: &Cluster,
-    bucket: BucketId,
-    prefix: &str,
-) -> Result<(), AdminError> {
-    let (view, documents) = (cluster.view().await?, cluster.documents().await?);
+pub async fn settle(services: &Services, bucket: BucketId, prefix: &str) -> Result<()> {
+    let (view, documents) = (services.view().await?, services.documents().await?);
     let mut findings = Findings::default();
     if is_in_doubt(&documents, &view) && !view.is_recovering() {
         let mut walk = VersionWalk::new(bucket, prefix);
         let check = async {
-            let copies = Copies::open(cluster, false).await?;
-            while let Some(versions) = walk.next(&*cluster.metadata).await? {
-                examine(cluster, &copies, bucket, &versions, &mut findings).await?;
+            let copies = Copies::open(services, false).await?;
+            while let Some(versions) = walk.next(&*services.metadata).await? {
+                examine(services, &copies, bucket, &versions, &mut findings).await?;
             }
             anyhow::Ok(())
         };
         let checked = tokio::time::timeout(SETTLE_MAX, check).await;
-        checked.unwrap_or(Ok(())).map_err(AdminError::unavailable)?;
+        checked.unwrap_or(Ok(()))?;
     }
     let key = jobs::shortfall_key(bucket, prefix);
     let edit = match findings.describe() {
@@ -407,7 +355,5 @@ pub(in crate::api) async fn settle(
         None if documents.get(&key).is_some() => DocumentEdit::delete(key),
         None => return Ok(()),
     };
-    let cache = cluster.admin.documents()?;
-    cache.edit(&Env::real(), vec![edit], None).await??;
-    Ok(())
+    services.edit(edit).await
 }

@@ -12,9 +12,9 @@ use enfilade_core::env::Env;
 use enfilade_placement::liveness::avalanche_limit;
 use enfilade_placement::{Drive, DriveId};
 
-use super::plans::{Change, dry_run};
 use crate::api::error::AdminError;
 use crate::api::extract::Cluster;
+use crate::api::hardware::plans::{Change, dry_run};
 use crate::api::routes::Admin;
 use crate::hardware::Inventory;
 

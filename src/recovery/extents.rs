@@ -4,7 +4,7 @@
 //! contents of drives (PROTOCOLS 13, 22). Each page is linearizable, but the list is not a
 //! snapshot: concurrent writes and deletes may or may not appear.
 
-pub use enfilade_core::api::content::blobs_of;
+use enfilade_core::api::content::blobs_of;
 use enfilade_core::api::key::ObjectKey;
 use enfilade_core::api::query::{ListedVersion, PAGE_MAX, PartsQuery, UploadsQuery, VersionsQuery};
 use enfilade_core::api::record::{Blob, Layout, ObjectRecord, Place, VersionKind};
@@ -23,14 +23,14 @@ const KEYS: u32 = 500;
 const PARTS: u32 = 1000;
 
 /// A version's key and record.
-pub(crate) type Keyed = (String, ObjectRecord);
+pub type Keyed = (String, ObjectRecord);
 
 /// Returns one page of the bucket's blobs that are stored in volumes, and the versions that it
 /// covers.
 ///
 /// # Errors
 /// When the metadata service is unavailable.
-pub(crate) async fn page(
+pub async fn page(
     metadata: &dyn MetadataClient,
     bucket: BucketId,
     request: ExtentsRequest,
@@ -133,7 +133,7 @@ async fn uploads(
 }
 
 /// The location of a blob, or `None` if it is stored inline.
-pub(in crate::api) fn place(key: &str, blob: &Blob) -> Option<BlobPlace> {
+pub(crate) fn place(key: &str, blob: &Blob) -> Option<BlobPlace> {
     let Place::Striped {
         profile,
         layout,

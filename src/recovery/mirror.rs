@@ -20,7 +20,7 @@ use enfilade_placement::{DriveId, PartitionId};
 use enfilade_remote::TierStore;
 use futures::TryStreamExt as _;
 
-use crate::api::routes::Admin;
+use crate::Services;
 
 /// The document that names the tier.
 const KIND: &str = "backup-tier";
@@ -34,13 +34,13 @@ const ROUND_PIECES: usize = 4;
 const GONE_KEPT: Duration = Duration::from_secs(7 * 86_400);
 
 /// The name of the backup tier.
-pub(crate) fn tier(documents: &Documents) -> Option<String> {
+pub fn tier(documents: &Documents) -> Option<String> {
     let document = documents.get(&DocumentKey::cluster(KIND, ""))?;
     String::from_utf8(document.body.to_vec()).ok()
 }
 
 /// The edit that sets [`tier`].
-pub(crate) fn set_tier(name: Option<&str>) -> DocumentEdit {
+pub fn set_tier(name: Option<&str>) -> DocumentEdit {
     let key = DocumentKey::cluster(KIND, "");
     match name {
         Some(name) => DocumentEdit::put(key, name.to_owned()),
@@ -119,12 +119,8 @@ impl Mirror {
     ///
     /// # Errors
     /// When the tier is unusable, or another cluster owns it.
-    pub async fn open(&mut self, admin: &Admin, view: &RootView) -> Result<bool> {
-        let documents = admin
-            .documents()
-            .ok()
-            .context("the node is starting")?
-            .current();
+    pub async fn open(&mut self, services: &Services, view: &RootView) -> Result<bool> {
+        let documents = services.documents.current();
         let Some(name) = tier(&documents) else {
             *self = Self::default();
             return Ok(false);
@@ -136,9 +132,9 @@ impl Mirror {
             "tier {name} belongs to another cluster or incarnation; see `enfilade tier claim`"
         );
         if self.tier.as_ref().is_none_or(|(known, _)| *known != remote) {
-            let (keyring, opened) = (admin.keyring.clone(), remote.clone());
+            let (keyring, opened) = (services.keyring.clone(), remote.clone());
             let store = env::spawn_blocking(move || opened.open_tier(&keyring)).await??;
-            let metadata = admin.metadata.get().context("the node is starting")?;
+            let metadata = &services.metadata;
             if let Some(progress) =
                 Progress::of(&**metadata, view, (&remote, &store), &remote.owner)
             {

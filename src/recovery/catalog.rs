@@ -13,25 +13,26 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, anyhow};
-pub(super) use enfilade_admin::backups::newest::PARTIAL;
-use enfilade_admin::status::duration;
 use enfilade_cluster::backup::{self, BackupError, Manifest, SavedRoot};
 use enfilade_cluster::server::StartError;
 use enfilade_core::env::Env;
+use enfilade_host::plural::duration;
 use enfilade_host::settings::NodeConfig;
 use enfilade_host::shell;
 use enfilade_placement::{ClusterId, Incarnation};
 use enfilade_storage_node::drive::file::{BACKUPS, FileDrive};
 
+pub(super) use crate::newest::PARTIAL;
+
 const PREFIX: &str = "backup-";
 
 /// A complete backup. Only its manifest has been checked.
 #[derive(Debug, Clone)]
-pub(crate) struct Backup {
+pub struct Backup {
     /// The folder that `meta restore` and `meta verify` read.
-    pub(crate) folder: PathBuf,
+    pub folder: PathBuf,
     /// The manifest of the backup.
-    pub(crate) manifest: Manifest,
+    pub manifest: Manifest,
 }
 
 impl Backup {
@@ -41,7 +42,7 @@ impl Backup {
     }
 
     /// The time since the backup began, in seconds.
-    pub(crate) fn age_seconds(&self, now_ms: u64) -> u64 {
+    pub fn age_seconds(&self, now_ms: u64) -> u64 {
         now_ms.saturating_sub(self.manifest.begun_ms) / 1000
     }
 }
@@ -79,14 +80,14 @@ pub(super) fn in_stores(stores: &[PathBuf], cluster: ClusterId) -> Vec<Backup> {
 }
 
 /// The backups of a cluster on some drives, newest first. The drives need not be served.
-pub(crate) fn list(drives: &[PathBuf], cluster: ClusterId) -> Vec<Backup> {
+pub fn list(drives: &[PathBuf], cluster: ClusterId) -> Vec<Backup> {
     let stores = stores_of(drives);
     in_stores(&stores, cluster)
 }
 
 /// The newest root state among the changes that were saved up to a time: below `folder`, or else on
 /// some drives. The drives need not be served.
-pub(crate) fn newest_changes(
+pub fn newest_changes(
     cluster: ClusterId,
     (folder, drives): (Option<&Path>, &[PathBuf]),
     until_ms: u64,
@@ -96,7 +97,7 @@ pub(crate) fn newest_changes(
 }
 
 /// The drive folders found in the given shelf folders.
-pub(crate) fn shelved_drives(shelves: impl IntoIterator<Item = PathBuf>) -> Vec<PathBuf> {
+pub fn shelved_drives(shelves: impl IntoIterator<Item = PathBuf>) -> Vec<PathBuf> {
     let shelves = shelves.into_iter();
     shelves
         .flat_map(|shelf| FileDrive::folders(&shelf))
@@ -104,7 +105,7 @@ pub(crate) fn shelved_drives(shelves: impl IntoIterator<Item = PathBuf>) -> Vec<
 }
 
 /// The drive folders of a node: the configured ones, and those on its shelf.
-pub(crate) fn drive_folders(config: &NodeConfig) -> Vec<PathBuf> {
+pub fn drive_folders(config: &NodeConfig) -> Vec<PathBuf> {
     let Some(node) = &config.node else {
         return Vec::new();
     };
@@ -116,7 +117,7 @@ pub(crate) fn drive_folders(config: &NodeConfig) -> Vec<PathBuf> {
 }
 
 /// The folders in which these drives keep backups.
-pub(crate) fn stores_of(drives: &[PathBuf]) -> Vec<PathBuf> {
+pub fn stores_of(drives: &[PathBuf]) -> Vec<PathBuf> {
     drives.iter().map(|drive| drive.join(BACKUPS)).collect()
 }
 
@@ -190,7 +191,7 @@ fn is_damaged(folder: &Path) -> bool {
 /// Adds the recovery steps to the error of a metadata service that does not start: the newest
 /// backup on `drives` that verifies, and the command that restores it. `target` is the flag of
 /// `meta restore` that names the cluster, with its value.
-pub(crate) fn with_restore_steps(
+pub fn with_restore_steps(
     error: anyhow::Error,
     drives: &[PathBuf],
     cluster: ClusterId,

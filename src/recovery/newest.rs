@@ -31,7 +31,7 @@ pub struct Recency {
 
 impl Recency {
     /// The state may hold writes up to this Unix time, in milliseconds.
-    pub(crate) fn reach_ms(self) -> u64 {
+    pub fn reach_ms(self) -> u64 {
         let lead_ms = self.latest.map_or(0, |_| CHANGES_LEAD_MS);
         self.saved_ms.saturating_add(lead_ms)
     }
@@ -95,18 +95,18 @@ pub fn on_drives(cluster: ClusterId, drives: &[PathBuf]) -> Option<SavedState> {
 }
 
 /// What a restore of the latest changes has loaded.
-pub(crate) struct Loaded {
-    pub(crate) plan: Loading,
-    pub(crate) entries: LoadedEntries,
+pub struct Loaded {
+    pub plan: Loading,
+    pub entries: LoadedEntries,
     /// The time of the restored state, in milliseconds of Unix time.
-    pub(crate) saved_ms: u64,
+    pub saved_ms: u64,
     /// The last entry of the root group that this process can restore.
-    pub(crate) own_root_entry: Option<u64>,
+    pub own_root_entry: Option<u64>,
 }
 
 impl Loaded {
     /// A group of which a drive has saved more. Blocks.
-    pub(crate) fn ahead(&self, drive: &Path) -> Option<PartitionId> {
+    pub fn ahead(&self, drive: &Path) -> Option<PartitionId> {
         let mut chains = Chain::find(&drive.join(BACKUPS), 0);
         chains.retain(|chain| chain.incarnation >= self.plan.incarnation);
         let ahead = chains.iter().find(|chain| self.lacks(chain));

@@ -5,8 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
-use enfilade_admin::api::routes::Admin;
-use enfilade_admin::backups::{self as summary, chosen, metrics};
 use enfilade_cluster::backup;
 use enfilade_cluster::server::MetadataService;
 use enfilade_core::api::MetadataClient;
@@ -23,7 +21,8 @@ use tokio_util::sync::CancellationToken;
 use super::catalog::{self, Backup, Retention};
 use super::writer::{NoSpace, Store};
 use super::{changes, journal};
-use crate::role::drives::Node;
+use crate::holders::chosen;
+use crate::{Connector, metrics, progress, reports};
 
 /// The delay before the first backup, so that the other enclosures have attached their drives.
 const START_DELAY: Duration = Duration::from_secs(2);
@@ -45,15 +44,15 @@ static TURN: Mutex<()> = Mutex::const_new(());
 
 /// The metadata replicas of the process, whose changes the enclosure saves.
 #[derive(Clone)]
-pub(crate) struct Replicas {
-    pub(crate) admin: Arc<Admin>,
-    pub(crate) service: MetadataService,
+pub struct Replicas {
+    pub connector: Connector,
+    pub service: MetadataService,
     /// Whether all enclosures of the cluster are in this process.
-    pub(crate) is_shared: bool,
+    pub is_shared: bool,
 }
 
 /// The supervised workers that keep backups and the move journal on the drives of one enclosure.
-pub(crate) struct Scheduler {
+pub struct Scheduler {
     enclosure: EnclosureId,
     stop: CancellationToken,
     workers: Supervisor,
@@ -62,8 +61,9 @@ pub(crate) struct Scheduler {
 impl Scheduler {
     /// Starts the workers. With backups disabled, existing ones still count as used space, and the
     /// journal is kept for manual ones.
-    pub(crate) fn start(
-        node: &Node,
+    pub fn start(
+        node: &Arc<StorageNode>,
+        view: &watch::Receiver<Arc<RootView>>,
         metadata: &Arc<dyn MetadataClient>,
         config: BackupConfig,
         replicas: Option<Replicas>,
@@ -73,19 +73,19 @@ impl Scheduler {
         let workers = Supervisor::new(Arc::clone(&env.clock), stop.clone());
         let journal = journal::Worker {
             env: env.clone(),
-            node: Arc::clone(node.service()),
+            node: Arc::clone(node),
             metadata: Arc::clone(metadata),
-            view: node.view(),
+            view: view.clone(),
             stop: stop.clone(),
         };
         workers.spawn("move_journal", move || journal.clone().run());
         if let Some(replicas) = replicas {
             let changes = changes::Workers {
                 env: env.clone(),
-                admin: replicas.admin,
+                connector: replicas.connector,
                 service: replicas.service,
-                node: Arc::clone(node.service()),
-                view: node.view(),
+                node: Arc::clone(node),
+                view: view.clone(),
                 config,
                 is_shared: replicas.is_shared,
                 stop: stop.clone(),
@@ -93,9 +93,9 @@ impl Scheduler {
             changes.spawn(&workers);
         }
         let worker = Worker {
-            node: Arc::clone(node.service()),
+            node: Arc::clone(node),
             metadata: Arc::clone(metadata),
-            view: node.view(),
+            view: view.clone(),
             config,
             stop: stop.clone(),
             not_before: Duration::ZERO,
@@ -104,14 +104,14 @@ impl Scheduler {
         };
         workers.spawn("metadata_backup", move || worker.clone().run());
         Self {
-            enclosure: node.service().identity().enclosure,
+            enclosure: node.identity().enclosure,
             stop,
             workers,
         }
     }
 
     /// Abandons a backup in progress, and releases the drives.
-    pub(crate) async fn stop(self) {
+    pub async fn stop(self) {
         let stopped = tokio::time::timeout(STOP_TIMEOUT, self.workers.shutdown());
         if stopped.await.is_err() {
             tracing::warn!("timed out waiting for a metadata backup to stop");
@@ -123,7 +123,7 @@ impl Drop for Scheduler {
     fn drop(&mut self) {
         // Aborting the worker does not reach a backup on a blocking thread; the token does.
         self.stop.cancel();
-        summary::withdraw(self.enclosure);
+        reports::withdraw(self.enclosure);
     }
 }
 
@@ -146,7 +146,7 @@ impl Worker {
         let (clock, stop) = (Arc::clone(&self.env.clock), self.stop.clone());
         self.not_before = clock.now() + START_DELAY;
         let period = self.config.interval.0.unwrap_or(SCAN_PERIOD);
-        let (mut pause, mut requests) = (START_DELAY, summary::requested());
+        let (mut pause, mut requests) = (START_DELAY, reports::requested());
         loop {
             let round = env::spawn_blocking(move || {
                 self.round();
@@ -178,7 +178,7 @@ impl Worker {
         let stores: Vec<Store> = working.filter_map(Store::open).collect();
         let backups = self.report(&stores, &view);
         let clock = Arc::clone(&self.env.clock);
-        let requested_ms = *summary::requested().borrow();
+        let requested_ms = *reports::requested().borrow();
         // A request is served even if the schedule is off.
         let unscheduled = (requested_ms > 0 && !view.is_recovering()).then_some(Duration::MAX);
         let Some(interval) = self.interval(&view, &backups).or(unscheduled) else {
@@ -221,7 +221,7 @@ impl Worker {
 
     /// The interval in force; none if backups are off, or the cluster is recovering.
     fn interval(&self, view: &RootView, backups: &[Backup]) -> Option<Duration> {
-        let stretch = summary::changes::stretch(view, backups.first().map_or(0, Backup::bytes));
+        let stretch = progress::stretch(view, backups.first().map_or(0, Backup::bytes));
         let interval = self.config.interval.0.filter(|_| !view.is_recovering());
         interval.map(|interval| interval.saturating_mul(stretch))
     }
@@ -235,7 +235,7 @@ impl Worker {
             return backups;
         }
         let interval = self.interval(view, &backups);
-        summary::publish(summary::Report {
+        reports::publish(reports::Report {
             rolls_forward: interval > self.config.interval.0,
             changes: None,
             enclosure: identity.enclosure.get(),
@@ -258,7 +258,7 @@ impl Worker {
             .saturating_sub(former.manifest.begun_ms);
         let is_early = newest.manifest.incarnation == former.manifest.incarnation
             && Duration::from_millis(gap) < interval;
-        (is_early && *summary::requested().borrow() > 0).then_some(newest)
+        (is_early && *reports::requested().borrow() > 0).then_some(newest)
     }
 
     /// Writes a backup to the drive with the most space, and then rotates the older ones.

@@ -1,0 +1,33 @@
+//! Metadata backups, saved changes and the move journal, and the restore from them (PROTOCOLS 9).
+//!
+//! Saving has no coordinator. Every node derives the same holders from the root view, and each of
+//! them writes its own copy to its data drives.
+//!
+//! This crate is internal to the binary: its items may change in any release.
+
+#![allow(
+    missing_docs,
+    reason = "items are public only for the binary and the admin API"
+)]
+
+pub mod catalog;
+mod changes;
+pub mod check;
+pub mod extents;
+pub mod holders;
+pub mod inventory;
+mod journal;
+pub mod metrics;
+pub mod mirror;
+pub mod model;
+pub mod newest;
+pub mod progress;
+pub mod reports;
+mod scheduler;
+mod services;
+pub mod versions;
+mod writer;
+
+pub use self::changes::{Loader, start_loader};
+pub use self::scheduler::{Replicas, Scheduler};
+pub use self::services::{Connector, Services};

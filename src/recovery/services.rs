@@ -1,0 +1,57 @@
+//! The clients through which checks and uploads reach the cluster.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result};
+use enfilade_core::api::MetadataClient;
+use enfilade_core::api::document::{DocumentEdit, Documents};
+use enfilade_core::api::root::RootView;
+use enfilade_core::client::documents::DocumentCache;
+use enfilade_core::env::Env;
+use enfilade_crypto::Keyring;
+use enfilade_storage_node::api::Nodes;
+
+use crate::inventory::Inventory;
+
+/// The clients of a process that has started.
+#[derive(Clone)]
+pub struct Services {
+    pub metadata: Arc<dyn MetadataClient>,
+    pub documents: Arc<DocumentCache>,
+    /// `None` until the process has a cluster view.
+    pub nodes: Option<Arc<dyn Nodes>>,
+    pub keyring: Keyring,
+}
+
+/// Returns the clients of this process; `None` while it starts.
+pub type Connector = Arc<dyn Fn() -> Option<Services> + Send + Sync>;
+
+impl Services {
+    pub(crate) async fn view(&self) -> Result<Arc<RootView>> {
+        Ok(self.metadata.watch_shared(0, Duration::ZERO).await?)
+    }
+
+    pub(crate) async fn documents(&self) -> Result<Arc<Documents>> {
+        Ok(self.documents.refresh().await?)
+    }
+
+    pub(crate) async fn edit(&self, edit: DocumentEdit) -> Result<()> {
+        self.documents
+            .edit(&Env::real(), vec![edit], None)
+            .await??;
+        Ok(())
+    }
+
+    /// An inventory under the current root state.
+    ///
+    /// # Errors
+    /// When the metadata service is unavailable.
+    pub async fn inventory(&self) -> Result<Inventory> {
+        Ok(Inventory {
+            view: Arc::unwrap_or_clone(self.view().await?),
+            metadata: Arc::clone(&self.metadata),
+            nodes: self.nodes.clone().context("the process is starting")?,
+        })
+    }
+}
