@@ -19,7 +19,7 @@ pub use path::{compression, digest, metrics, settings, view, volumes};
 pub use store::owner::account_of as bucket_account;
 pub use store::rules::lifecycle::{KIND as LIFECYCLE_KIND, transitions_to};
 pub use store::{class, identity, kms, nas, quota, remotes, subject};
-pub use tasks::{extraction, inline, notification, reencode, replication, tiering};
+pub use tasks::{extraction, inline, notification, reencode, replication, rollback, tiering};
 
 /// Adoption of an existing S3 bucket, which is only ever read.
 pub mod import {

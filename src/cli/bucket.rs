@@ -4,6 +4,7 @@ pub(crate) mod class;
 mod du;
 mod import;
 pub(crate) mod object;
+mod rollback;
 pub(crate) mod search;
 mod settings;
 
@@ -29,6 +30,8 @@ pub enum BucketCommand {
     Extents(BucketExtentsArgs),
     /// Adopts an existing S3 bucket: lists it, then copies its data in the background.
     Import(Box<import::ImportArgs>),
+    /// Returns a versioned bucket to an earlier time, while clients keep working. Destroys no data.
+    Rollback(rollback::RollbackArgs),
 }
 
 /// Flags of `bucket extents`.
@@ -48,6 +51,7 @@ pub(crate) async fn run(command: &BucketCommand) -> Result<()> {
         BucketCommand::Du(args) => du::run(args).await,
         BucketCommand::Extents(args) => list_extents(args).await,
         BucketCommand::Import(args) => import::run(args).await,
+        BucketCommand::Rollback(args) => rollback::run(args).await,
     }
 }
 

@@ -1,7 +1,8 @@
-//! Writes the stored bytes of a version to new blobs: for re-encoding, recall and inline moves.
+//! Writes the stored bytes of a version to new blobs: for the jobs that move or copy it.
 
 use bytes::Bytes;
 use enfilade_core::api::key::ObjectKey;
+use enfilade_core::api::query::PartsQuery;
 use enfilade_core::api::record::Blob;
 use enfilade_placement::{UploadId, VolumeKind};
 use enfilade_storage_node::api::Owner;
@@ -19,6 +20,12 @@ const PACED_BYTES: u64 = 4 << 20;
 
 /// Pieces that wait between the read and the write.
 const PIECES_AHEAD: usize = 2;
+
+/// A shorter blob could be inline, which only the last may be. Compression can shorten any part.
+pub(crate) const BLOB_MIN: u64 = 1 << 20;
+
+/// The most parts of an upload.
+pub(crate) const PARTS_MAX: u64 = 10_000;
 
 const WRONG_LENGTH: StoreError = StoreError::Damaged("the data does not have its recorded length");
 
@@ -145,4 +152,34 @@ pub(crate) fn relocation_failed(purpose: &str, error: StoreError) -> JobError {
         StoreError::Blocked(obstacle) => JobError::Retry(format!("{purpose}: {obstacle}")),
         error => error.into(),
     }
+}
+
+/// The number of leading blobs that earlier attempts have staged.
+pub(crate) async fn staged_parts(
+    task: &TaskContext,
+    at: &ObjectKey,
+    upload: UploadId,
+    lens: &[u64],
+) -> Result<usize, JobError> {
+    let (metadata, mut count) = (&task.store().metadata, 0u16);
+    // The last blob is always written again, so that the read reaches its end.
+    let wanted = |count: u16| {
+        lens.get(usize::from(count)..lens.len().checked_sub(1)?)?
+            .first()
+    };
+    while wanted(count).is_some() {
+        let query = PartsQuery {
+            upload,
+            after: count,
+            limit: PARTS_MAX as u32,
+        };
+        let (page, before) = (metadata.parts(at, query).await?, count);
+        for part in page.iter().flat_map(|page| &page.parts) {
+            count += u16::from(part.number == count + 1 && wanted(count) == Some(&part.blob.len));
+        }
+        if count == before {
+            break;
+        }
+    }
+    Ok(count.into())
 }

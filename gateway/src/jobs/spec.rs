@@ -168,6 +168,19 @@ pub enum JobSpec {
         /// The volumes.
         volumes: BTreeSet<VolumeId>,
     },
+    /// Returns the keys under a prefix to their state at an earlier time. Requires level 4.
+    Rollback {
+        /// The bucket.
+        bucket: BucketId,
+        /// The prefix of the keys.
+        prefix: String,
+        /// That time, in milliseconds of Unix time.
+        to_ms: u64,
+        /// Keys that are written after this Unix time stay as they are.
+        began_ms: u64,
+        /// Counts objects and bytes, and changes nothing.
+        dry_run: bool,
+    },
 }
 
 /// The direction of a [`JobSpec::Move`].
@@ -197,6 +210,7 @@ impl JobSpec {
             | Self::Reencode { .. }
             | Self::Extract { .. }
             | Self::RemoveFields { .. }
+            | Self::Rollback { .. }
             | Self::Inline
             | Self::Lifecycle
             | Self::Tiering
@@ -291,6 +305,7 @@ impl JobSpec {
             Self::Audit { .. } | Self::Sample { .. } => "audit",
             Self::Repack { .. } => "repack",
             Self::Merge { .. } => "merge",
+            Self::Rollback { .. } => "rollback",
             Self::Sweep { .. } => "sweep",
             Self::Recover { .. } => "recover",
             Self::Import { .. } | Self::ImportPreview { .. } => "import",
@@ -338,6 +353,7 @@ impl JobSpec {
                 | Self::ImportPreview { .. }
                 | Self::Backfill { dry_run: true, .. }
                 | Self::MoveInline { dry_run: true, .. }
+                | Self::Rollback { dry_run: true, .. }
                 | Self::SpillPreview { .. }
         )
     }
@@ -350,6 +366,7 @@ impl JobSpec {
             | Self::Reencode { bucket, .. }
             | Self::Extract { bucket }
             | Self::RemoveFields { bucket }
+            | Self::Rollback { bucket, .. }
             | Self::Backfill { bucket, .. } => Some(*bucket),
             Self::Import { bucket, .. } | Self::MoveInline { bucket, .. } => *bucket,
             _ => None,
@@ -383,7 +400,7 @@ impl JobSpec {
             let bucket = root.buckets.values().find(|bucket| bucket.id == id);
             let name = bucket.map_or("(deleted bucket)", |bucket| &bucket.name);
             match self {
-                Self::Move { prefix, .. } | Self::Rules { prefix, .. } if !prefix.is_empty() => {
+                Self::Move { prefix, .. } | Self::Rules { prefix, .. } | Self::Rollback { prefix, .. } if !prefix.is_empty() => {
                     format!("{name}/{prefix}")
                 }
                 Self::Reencode { class, .. } => format!("{name} to {class}"),

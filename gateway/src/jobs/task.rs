@@ -247,7 +247,16 @@ impl TaskContext {
         op: KeyOp,
         change: Change<'_>,
     ) -> Result<Outcome, JobError> {
-        let fence = Some(Fence {
+        let write = Write {
+            request,
+            ..Write::new(bucket, key, op, change)
+        };
+        self.commit(write).await
+    }
+
+    /// Like [`Self::write`], with all options.
+    pub(crate) async fn commit(&self, mut write: Write<'_>) -> Result<Outcome, JobError> {
+        write.fence = Some(Fence {
             job: if self.is_slice() {
                 self.row
             } else {
@@ -256,11 +265,6 @@ impl TaskContext {
             // Only a scan stays within the partition that holds its lease.
             lease: (self.shape == Shape::Scan).then_some(self.fence),
         });
-        let write = Write {
-            request,
-            fence,
-            ..Write::new(bucket, key, op, change)
-        };
         match self.store().commit(write).await {
             Err(StoreError::BucketDeleted | StoreError::BucketReplaced) => {
                 Ok(Err(Refusal::BucketFenced))

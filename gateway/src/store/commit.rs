@@ -1,6 +1,6 @@
 //! The one way in which a gateway changes a key (PROTOCOLS 2).
 
-use enfilade_core::api::command::{KeyOp, Outcome, Refusal, WriteRequest};
+use enfilade_core::api::command::{KeyOp, Outcome, Refusal, Versioning, WriteRequest};
 use enfilade_core::api::extension::Amendment;
 use enfilade_core::api::record::ObjectRecord;
 use enfilade_core::api::root::Bucket;
@@ -37,6 +37,8 @@ pub(crate) struct Write<'a> {
     /// The data that `op` adds under the quotas, with its logical size.
     pub(crate) added: Option<(Addition, u64)>,
     pub(crate) fence: Option<Fence>,
+    /// Whether it is refused as [`Refusal::Locked`] unless the bucket keeps all versions.
+    pub(crate) needs_versioning: bool,
 }
 
 impl<'a> Write<'a> {
@@ -56,6 +58,7 @@ impl<'a> Write<'a> {
             request: None,
             added: None,
             fence: None,
+            needs_versioning: false,
         }
     }
 }
@@ -85,6 +88,10 @@ impl Store {
                 return Err(StoreError::Unavailable(format!(
                     "The bucket {name} is being deleted"
                 )));
+            }
+            let mut modes = [bucket.versioning].into_iter().chain(bucket.pending);
+            if write.needs_versioning && modes.any(|mode| mode != Versioning::Enabled) {
+                return Ok(Err(Refusal::Locked));
             }
             let messages = outbox::messages(self, bucket, &write)?;
             let mut op = write.op.clone().publishing(messages);

@@ -8,4 +8,5 @@ pub mod notification;
 pub mod reencode;
 pub(crate) mod registry;
 pub mod replication;
+pub mod rollback;
 pub mod tiering;

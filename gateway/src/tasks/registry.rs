@@ -2,10 +2,10 @@
 
 use crate::jobs::{DynHandler, Handlers, JobSpec};
 use crate::tasks::{
-    extraction, import, inline, lifecycle, notification, reencode, replication, tiering,
+    extraction, import, inline, lifecycle, notification, reencode, replication, rollback, tiering,
 };
 
-const LOOKUPS: [Handlers; 11] = [
+const LOOKUPS: [Handlers; 12] = [
     lifecycle::handler,
     tiering::handler,
     tiering::rules::handler,
@@ -16,6 +16,7 @@ const LOOKUPS: [Handlers; 11] = [
     inline::handler,
     reencode::handler,
     replication::handler,
+    rollback::handler,
     notification::handler,
 ];
 

@@ -29,7 +29,7 @@ pub(super) fn needs_restore(store: &Store, record: &ObjectRecord) -> bool {
 ///
 /// # Errors
 /// `Waiting` until the restore has finished.
-pub(super) async fn await_online(store: &Store, record: &ObjectRecord) -> Result<(), JobError> {
+pub(crate) async fn await_online(store: &Store, record: &ObjectRecord) -> Result<(), JobError> {
     if !needs_restore(store, record) {
         return Ok(());
     }

@@ -35,6 +35,7 @@ use enfilade_core::api::root::Bucket;
 use enfilade_placement::{BucketId, Stamp};
 use enfilade_remote::{RemoteError, TierStore};
 
+pub(crate) use self::archive::await_online;
 pub(crate) use self::describe::{describe_bucket, refresh_descriptions, sync_manifest};
 pub(crate) use self::handlers::handler;
 pub(crate) use self::place::{Goal, Local, Version, drop_copies, place, place_publishing};

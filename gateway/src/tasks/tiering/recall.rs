@@ -2,7 +2,7 @@
 
 use enfilade_core::api::command::KeyOp;
 use enfilade_core::api::extension::{Amendment, Extension, NewContent};
-use enfilade_core::api::query::{FetchedObject, PartsQuery};
+use enfilade_core::api::query::FetchedObject;
 use enfilade_core::api::record::{Attributes, ObjectRecord, PartRecord};
 use enfilade_core::api::residency::CopyState;
 use enfilade_placement::{RequestId, UploadId, VolumeKind};
@@ -10,7 +10,7 @@ use enfilade_placement::{RequestId, UploadId, VolumeKind};
 use super::archive::await_online;
 use super::place::{Version, refused};
 use crate::jobs::JobError;
-use crate::jobs::relocation::{Redundancy, Relocation, relocation_failed};
+use crate::jobs::relocation::{BLOB_MIN, PARTS_MAX, Redundancy, Relocation, relocation_failed, staged_parts};
 use crate::path::settings::PathSettings;
 use crate::path::types::ReadStream;
 use crate::store::targets::Route;
@@ -24,12 +24,6 @@ const BLOB_MAX: u64 = 6 << 30;
 
 /// Longer parts are divided, because a crash loses the blob that is being written.
 const BLOB_STEP: u64 = 64 << 20;
-
-/// A shorter blob could be inline, which only the last may be. Compression can shorten any part.
-const BLOB_MIN: u64 = 1 << 20;
-
-/// The most parts of an upload.
-const PARTS_MAX: u64 = 10_000;
 
 /// Gives a version local data, until `until_ms` or for good. `false` if the version was deleted or
 /// recalled by another job meanwhile, or if it needed another class first.
@@ -57,7 +51,7 @@ pub(super) async fn recall(
     let (lens, len) = (blob_lens(&found.record), found.record.stored_len());
     let redundancy = redundancy(version, &found.record, storage.kind)?;
     let upload = upload_id(version, &found.record, redundancy);
-    let staged = staged_parts(version, upload, &lens).await?;
+    let staged = staged_parts(version.task, &version.at, upload, &lens).await?;
     let start: u64 = lens[..staged].iter().sum();
     let relocation = Relocation::begin(version.task, &version.at, redundancy, len - start).await;
     let mut relocation = relocation.map_err(failed)?;
@@ -95,35 +89,6 @@ fn upload_id(version: &Version<'_>, record: &ObjectRecord, redundancy: Redundanc
         &[is_full.into()],
     ]);
     UploadId::new(u128::from(purpose) << 64 | u128::from(record.stamp.get()))
-}
-
-/// The number of leading blobs that earlier attempts have staged.
-async fn staged_parts(
-    version: &Version<'_>,
-    upload: UploadId,
-    lens: &[u64],
-) -> Result<usize, JobError> {
-    let (metadata, mut count) = (&version.task.store().metadata, 0u16);
-    // The last blob is always written again, so that the read reaches its end.
-    let wanted = |count: u16| {
-        lens.get(usize::from(count)..lens.len().checked_sub(1)?)?
-            .first()
-    };
-    while wanted(count).is_some() {
-        let query = PartsQuery {
-            upload,
-            after: count,
-            limit: PARTS_MAX as u32,
-        };
-        let (page, before) = (metadata.parts(&version.at, query).await?, count);
-        for part in page.iter().flat_map(|page| &page.parts) {
-            count += u16::from(part.number == count + 1 && wanted(count) == Some(&part.blob.len));
-        }
-        if count == before {
-            break;
-        }
-    }
-    Ok(count.into())
 }
 
 /// A recall after which a remote copy is released needs full redundancy, unless the data is stored

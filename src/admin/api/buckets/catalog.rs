@@ -59,6 +59,9 @@ pub(in crate::api) fn routes() -> Vec<Route> {
             "Lists the locations of a bucket's blobs (`bucket extents`). Each page is \
              consistent, but writes continue between pages.",
         ),
+        post("/buckets/{name}/rollback", Write, super::rollback::start)
+            .about("Returns a versioned bucket to an earlier time (`bucket rollback`).")
+            .fails(409, "The bucket keeps no versions of that time, or is being rolled back."),
         post("/buckets/{name}/import", Write, super::import::start).about(
             "Imports a remote bucket (`bucket import`). The response is the job that lists \
              the source.",

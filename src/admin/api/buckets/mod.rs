@@ -6,5 +6,6 @@ mod conversion_estimate;
 mod import;
 pub(super) mod nas;
 pub(super) mod replication;
+mod rollback;
 pub(super) mod search;
 mod survey;

@@ -53,6 +53,7 @@ macro_rules! bodies {
 bodies! {
     activity::Recent, activity::RecentQuery, activity::Top, activity::TopQuery,
     bucket_settings::BucketSettings, bucket_settings::Estimate, bucket_settings::EstimateRequest,
+    bucket_settings::RollbackRequest,
     bucket_settings::SetBucket, classes::AddClass, classes::ClassInfo, classes::ClassList,
     classes::LabelledDrives, classes::SetClass, classes::SetLabel, doctor::Diagnosis,
     extents::ExtentsRequest, extents::Page, foreign::SearchPage, identity::AddKey,

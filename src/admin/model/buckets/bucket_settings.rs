@@ -192,3 +192,17 @@ pub struct Estimate {
     /// The position from which the next request continues; `null` when the estimate is complete.
     pub next: Option<String>,
 }
+
+/// `POST /admin/v1/buckets/NAME/rollback`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct RollbackRequest {
+    /// The time in UTC, such as `2026-01-31T14:05:00Z`.
+    pub to: String,
+    /// The prefix of the keys.
+    #[serde(default)]
+    pub prefix: String,
+    /// Counts the keys that would change and the bytes that would be copied, and changes nothing.
+    #[serde(default)]
+    pub dry_run: bool,
+}
