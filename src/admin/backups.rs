@@ -51,6 +51,9 @@ pub struct Summary {
     pub changes_overdue: bool,
     /// Whether the backup tier is more than ten minutes behind.
     pub tier_overdue: bool,
+    /// How far back `meta restore --until` is known to find the data of deleted and overwritten
+    /// objects; `null` without saved changes.
+    pub undo_seconds: Option<u64>,
 }
 
 /// Passes a request to the enclosures that take backups. Returns the age of the state that both
@@ -130,6 +133,7 @@ pub(crate) async fn summary(view: &RootView, transport: &Transport) -> Option<Su
         changes_age_seconds: changes.and_then(|one| Some(one.age_ms? / 1000)),
         changes_overdue: changes.is_some_and(|one| one.overdue),
         tier_overdue: changes.is_some_and(|one| one.tier_overdue),
+        undo_seconds: changes.map(|one| one.undo_seconds),
         ..summary
     })
 }
@@ -200,7 +204,9 @@ impl fmt::Display for Summary {
             None => write!(f, "; the schedule is off or paused")?,
         }
         let changes = self.changes_age_seconds.map(duration);
-        changes.map_or(Ok(()), |age| write!(f, "; changes saved {age} ago"))
+        changes.map_or(Ok(()), |age| write!(f, "; changes saved {age} ago"))?;
+        let undone = self.undo_seconds.filter(|seconds| *seconds > 0).map(duration);
+        undone.map_or(Ok(()), |time| write!(f, "; a restore finds the data of the last {time}"))
     }
 }
 

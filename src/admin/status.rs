@@ -240,7 +240,7 @@ pub(crate) fn recovery(view: &RootView) -> model::recovery::Recovery {
         drives_told: found.told as usize,
         kept_seconds,
         loading: view.partitions.is_empty(),
-        awaited: Vec::new(),
+        ..Default::default()
     }
 }
 

@@ -170,6 +170,9 @@ impl Workers {
                 due = began + interval.min(BASES_PERIOD);
             }
             let saved = self.on_drives(&view, move |drives| {
+                let kept = drives.iter().map(|drive| policy.history_on(drive)).min();
+                let undone = kept.unwrap_or_default().min(this.service.deleted_data_kept());
+                progress::update(this.service.replica(), |one| one.undo_seconds = undone.as_secs());
                 // The node cannot reopen a failed drive while this holds its engine.
                 let goes_on =
                     || !this.stop.is_cancelled() && this.engines(&known).len() >= drives.len();

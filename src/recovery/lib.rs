@@ -25,6 +25,7 @@ pub mod progress;
 pub mod reports;
 mod scheduler;
 mod services;
+pub mod undo;
 pub mod versions;
 mod writer;
 

@@ -31,6 +31,8 @@ pub struct Progress {
     pub revisions: Revisions,
     /// The backup tier has its changes up to this time, or there is none.
     pub tier_ms: u64,
+    /// How far back its history goes with the data of all its versions.
+    pub undo_seconds: u64,
 }
 
 /// The progress of a replica in a [`crate::reports::Report`]. It holds ages, so that clocks need not agree.
@@ -45,6 +47,9 @@ pub struct Changes {
     pub overdue: bool,
     /// Whether the backup tier is far behind.
     pub tier_overdue: bool,
+    /// How far back a restore is known to find its data.
+    #[serde(default)]
+    pub undo_seconds: u64,
 }
 
 /// Changes the progress of a replica that saves its changes.
@@ -55,6 +60,7 @@ pub fn update(replica: EnclosureId, change: impl FnOnce(&mut Progress)) {
         saved_ms: None,
         revisions: Revisions::default(),
         tier_ms: now_ms,
+        undo_seconds: 0,
     };
     change(PROGRESS.lock().entry(replica).or_insert(new));
 }
@@ -71,6 +77,7 @@ pub fn local(replica: EnclosureId) -> Option<Changes> {
         revisions: found.revisions,
         overdue: age(found.saved_ms.unwrap_or(found.started_ms)) > OVERDUE,
         tier_overdue: age(found.tier_ms) > TIER_OVERDUE,
+        undo_seconds: found.undo_seconds,
     })
 }
 

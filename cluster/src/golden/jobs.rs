@@ -11,6 +11,14 @@ use crate::api::root::RootCommand;
 use crate::api::work::{JobId, Queue, TaskOp};
 
 #[test]
+fn a_migration_keeps_its_encoding() {
+    let mut lines = Lines::default();
+    let (class, keep) = (RemoteId(7), vec![RemoteId(300)]);
+    lines.add("migrate", &Amendment::Migrate { class, keep });
+    lines.compare("level4-migrations.txt");
+}
+
+#[test]
 fn the_commands_of_jobs_keep_their_encoding() {
     let mut lines = Lines::default();
     let (class, keep) = (RemoteId(300), vec![RemoteId(2)]);

@@ -29,8 +29,9 @@ const LACK_MIN: Duration = Duration::from_secs(10);
 pub(super) struct ClassState {
     /// The catalog in the local rows, and the revision of the documents at which it was read.
     catalog: Mutex<Option<(u64, Arc<ClassCatalog>)>>,
-    /// The result of the last [`ShortageWatch::check`].
+    /// The results of the last [`ShortageWatch::check`].
     shortage: AtomicBool,
+    is_spilling: AtomicBool,
 }
 
 impl MetadataService {
@@ -50,7 +51,12 @@ impl MetadataService {
         })
     }
 
-    /// Whether the cluster spills to tiers, or a class has run out of volumes (PROTOCOLS 20).
+    /// Whether the cluster spills to tiers.
+    pub(super) fn is_spilling(&self) -> bool {
+        self.0.views.classes.is_spilling.load(Ordering::Relaxed)
+    }
+
+    /// Whether a class has run out of volumes (PROTOCOLS 20).
     pub(super) fn has_shortage(&self) -> bool {
         self.0.views.classes.shortage.load(Ordering::Relaxed)
     }
@@ -62,7 +68,6 @@ pub(super) struct ShortageWatch {
     remote: DocumentCache,
     /// The root revision of the last successful check.
     checked: u64,
-    is_spilling: bool,
     /// The time since which a class has lacked volumes.
     lack_began: Option<Duration>,
 }
@@ -72,7 +77,6 @@ impl ShortageWatch {
         Self {
             remote: DocumentCache::of_kinds(client, WATCHED_KINDS),
             checked: 0,
-            is_spilling: false,
             lack_began: None,
         }
     }
@@ -93,11 +97,12 @@ impl ShortageWatch {
             let lacks = space::has_run_out(&view, &catalog);
             self.lack_began = lacks.then(|| self.lack_began.unwrap_or(now));
             let mark = DocumentKey::cluster(SPACE_SHORTAGE, "");
-            self.is_spilling = found.get(&mark).is_some();
+            let is_spilling = &service.0.views.classes.is_spilling;
+            is_spilling.store(found.get(&mark).is_some(), Ordering::Relaxed);
             self.checked = view.revision;
         }
         let lasts = |began: Duration| now.saturating_sub(began) >= LACK_MIN;
-        let is_short = self.is_spilling || self.lack_began.is_some_and(lasts);
+        let is_short = self.lack_began.is_some_and(lasts);
         let shortage = &service.0.views.classes.shortage;
         shortage.store(is_short, Ordering::Relaxed);
     }

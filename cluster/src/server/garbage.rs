@@ -26,7 +26,8 @@ impl MetadataService {
         if !group.is_current() {
             Box::pin(group.linearize()).await?;
         }
-        let (grace, mut query) = (self.garbage_grace(), query.clone());
+        let grace = self.migrated_grace();
+        let mut query = query.clone();
         if Bug::EarlyGarbage.is_on() {
             query.spare = Duration::ZERO;
         }
@@ -34,7 +35,8 @@ impl MetadataService {
             true => Box::pin(self.recent_retention()).await,
             false => None,
         };
-        let grace_ms = u64::try_from(grace.as_millis()).unwrap_or(u64::MAX);
+        let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
+        let grace_ms = (millis(grace), millis(self.garbage_grace()));
         let listed = env::spawn_blocking(move || {
             group.with_rows(|rows| {
                 partition::read::unread_garbage(rows, &query, grace_ms, retention.as_deref())

@@ -235,6 +235,7 @@ impl Outbox<'_> {
             | Amendment::MarkCopy { .. }
             | Amendment::DropCopy { .. }
             | Amendment::DropLocal { .. }
+            | Amendment::Migrate { .. }
             | Amendment::ChangeTier { .. }
             | Amendment::Relocate { .. }
             | Amendment::Reclassify { .. }

@@ -58,6 +58,8 @@ fn combine<'a>(
         revisions,
         overdue: answers.values().any(|one| one.overdue),
         tier_overdue: answers.values().any(|one| one.tier_overdue),
+        // Each is a lower bound. A process that has just started knows of no earlier shortage.
+        undo_seconds: answers.values().map(|one| one.undo_seconds).max()?,
     })
 }
 
@@ -108,6 +110,7 @@ mod tests {
                 revisions: Revisions { needed, saved },
                 overdue: false,
                 tier_overdue: false,
+                undo_seconds: 0,
             });
             let answers = root.into_iter().zip(answers).collect();
             let all = combine([&root[..]].into_iter(), &root, &answers).unwrap();
@@ -126,6 +129,7 @@ mod tests {
                     revisions: Revisions::default(),
                     overdue: false,
                     tier_overdue: false,
+                    undo_seconds: 0,
                 };
                 (EnclosureId::new(id), changes)
             };

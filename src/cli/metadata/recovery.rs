@@ -83,6 +83,17 @@ async fn finish(args: &RestoreFinishArgs) -> Result<()> {
 }
 
 fn text(recovery: &Recovery) -> String {
+    let mut text = state(recovery);
+    if recovery.expiry_paused {
+        text.push_str(
+            "lifecycle rules are paused, because they could delete what was restored: review \
+             them, then run `enfilade job resume lifecycle`\n",
+        );
+    }
+    text
+}
+
+fn state(recovery: &Recovery) -> String {
     let (told, drives) = (recovery.drives_told, recovery.drives);
     let time = std::time::UNIX_EPOCH + std::time::Duration::from_secs(recovery.backup_time);
     let time = humantime::format_rfc3339_seconds(time);

@@ -23,6 +23,9 @@ pub struct Recovery {
     /// The enclosures that must start, or be marked out, before partitions are loaded.
     #[serde(default)]
     pub awaited: Vec<u32>,
+    /// Whether lifecycle rules are paused, as they are after any restore but that of the latest state.
+    #[serde(default)]
+    pub expiry_paused: bool,
 }
 
 /// `POST /admin/v1/restore/finish`.

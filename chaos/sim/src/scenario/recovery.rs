@@ -87,7 +87,11 @@ impl Scenario {
             self.world.start(host).await;
         }
         let finish = async || ADMIN.post("restore/finish", json!({})).await;
-        self.until("the restore can be finished", finish).await?;
+        let finished = self.until("the restore can be finished", finish).await?;
+        if finished["expiry_paused"] == true {
+            let resume = async || ADMIN.post("jobs/lifecycle/resume", json!({})).await;
+            self.within(30, resume).await?;
+        }
         if self.plan.has(Item::TierMoves) {
             self.take_over(ADMIN, &TIERS).await?;
             self.repair_tiers(ADMIN, &TIERS).await?;

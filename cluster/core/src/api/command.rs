@@ -428,6 +428,7 @@ impl KeyOp {
             | Self::CompleteUpload { .. }
             | Self::AbortUpload { .. }
             | Self::Condemn { .. } => Level::FIRST,
+            Self::Amend { change: Amendment::Migrate { .. }, .. } => Level::FOURTH,
             Self::Extended { .. }
             | Self::Amend { .. }
             | Self::DeleteBypassingGovernance { .. }

@@ -501,6 +501,14 @@ pub enum Amendment {
         /// As in [`Self::DropLocal`].
         keep: Vec<RemoteId>,
     },
+    /// Like [`Self::DropLocal`], and marks the garbage as migrated, so that spilling frees it early.
+    /// Needs level 4.
+    Migrate {
+        /// As in [`Self::DropLocal`].
+        class: RemoteId,
+        /// As in [`Self::DropLocal`].
+        keep: Vec<RemoteId>,
+    },
 }
 
 /// A version or an upload of a key, whose owner is requested.

@@ -493,7 +493,7 @@ impl<'r> Check<'r> {
             let dead = !alive.contains(&blob);
             self.expect(dead, || format!("{blob:?} is garbage and referenced"));
             let sound = Side::garbage_id(key).is_some_and(|(_, number)| number <= last);
-            let sound = sound && garbage.pending != 0 && garbage.since <= now;
+            let sound = sound && !garbage.is_dropped() && garbage.since <= now;
             self.expect(sound, || {
                 format!("garbage {blob:?}: {garbage:?}, numbers to {last}")
             });

@@ -40,6 +40,8 @@ pub(super) struct KeyRows<'t, 'a> {
     pub(super) remotes: BTreeMap<RemoteId, RemoteUsage>,
     /// The version that the operation wrote, amended or deleted, for its messages.
     pub(super) subject: Option<VersionSummary>,
+    /// Whether the blobs that it releases have a verified copy on a tier.
+    pub(super) is_migration: bool,
 }
 
 impl<'t, 'a> KeyRows<'t, 'a> {
@@ -60,6 +62,7 @@ impl<'t, 'a> KeyRows<'t, 'a> {
             usage: Usage::default(),
             remotes: BTreeMap::new(),
             subject: None,
+            is_migration: false,
         }
     }
 
@@ -353,10 +356,11 @@ impl<'t, 'a> KeyRows<'t, 'a> {
         let mut volumes: Vec<VolumeId> = extents.iter().map(|extent| extent.volume).collect();
         volumes.sort_unstable();
         volumes.dedup();
+        let mark = if self.is_migration { Garbage::MIGRATED } else { 0 };
         let garbage = Garbage {
             blob: blob.id,
             since: self.now,
-            pending: all_members(profile.width()),
+            pending: all_members(profile.width()) | mark,
             row: self.row.clone(),
         };
         for volume in volumes {

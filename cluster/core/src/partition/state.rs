@@ -110,10 +110,24 @@ pub(super) struct Garbage {
     pub(super) blob: BlobId,
     /// When it was released.
     pub(super) since: GroupTime,
-    /// The members that have yet to drop it, a bit each.
+    /// The members that have yet to drop it, a bit each, and possibly [`Self::MIGRATED`].
     pub(super) pending: u128,
     /// The key that it belonged to.
     pub(super) row: RowPrefix,
+}
+
+impl Garbage {
+    /// Marks a blob whose version lives on in a tier. No profile has a member with this bit.
+    pub(super) const MIGRATED: u128 = 1 << 127;
+
+    pub(super) const fn is_migrated(&self) -> bool {
+        self.pending & Self::MIGRATED != 0
+    }
+
+    /// Whether every member has dropped it.
+    pub(super) const fn is_dropped(&self) -> bool {
+        self.pending & !Self::MIGRATED == 0
+    }
 }
 
 /// The single owner of a striped blob (PROTOCOLS 19).

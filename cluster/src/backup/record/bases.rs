@@ -40,6 +40,16 @@ pub struct BasePolicy {
     pub history: Duration,
 }
 
+impl BasePolicy {
+    /// The history that a drive keeps.
+    pub fn history_on(self, drive: &ChainDrive) -> Duration {
+        match drive.is_tight {
+            true => HISTORY_MIN,
+            false => self.history.max(HISTORY_MIN),
+        }
+    }
+}
+
 impl Recorder {
     /// Writes a base for each group that lacks one. With `all`, it also replaces those whose logs
     /// have grown to half their size, so that bases cost at most twice the changes, and removes old
@@ -236,10 +246,7 @@ impl Recorder {
     ) {
         let (now, mut unused) = (self.service.env().clock.now(), BTreeMap::new());
         for drive in drives {
-            let history = match drive.is_tight {
-                true => HISTORY_MIN,
-                false => policy.history.max(HISTORY_MIN),
-            };
+            let history = policy.history_on(drive);
             for chain in Chain::find(&drive.folder, 0) {
                 let is_current = chain.incarnation == view.incarnation;
                 let tail = tails.get(&chain.group).filter(|_| is_current);

@@ -31,6 +31,7 @@ use super::replicas::rebalance::ReplicaBalancer;
 use super::reports::heartbeats::SilenceTracker;
 use super::splits::policy::SplitPolicy;
 use super::status::UsageGauges;
+use crate::api::level::Level;
 use crate::api::class::ClassCatalog;
 use crate::api::command::{GroupTime, PartitionCommand, PartitionEnvelope};
 use crate::api::encoding::encode;
@@ -159,7 +160,11 @@ pub(super) async fn run(service: MetadataService, state: Arc<Mutex<ControlLoop>>
             let short = &mut control.derived.short_of_space;
             let short =
                 *short.get(view.revision, || space::is_short(view)) || service.has_shortage();
-            control.short_of_space = service.0.reads.note_space(short, grace, now);
+            let spills = service.is_spilling();
+            // Below level 4, garbage does not tell whether it was migrated.
+            let frees_all = short || (spills && view.level < Level::FOURTH.get());
+            service.0.reads.deleted.note_space(frees_all, grace, now);
+            control.short_of_space = (service.0.reads.migrated).note_space(short || spills, grace, now);
         }
         let held = |id: &PartitionId| service.0.groups.get(*id).is_some();
         control.leads.retain(|id, _| held(id));

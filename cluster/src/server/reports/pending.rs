@@ -85,7 +85,8 @@ impl MetadataService {
         last: Option<&Look>,
         with_garbage: bool,
     ) -> Option<Look> {
-        let (applied, grace) = (*group.applied().borrow(), self.garbage_grace());
+        let applied = *group.applied().borrow();
+        let grace = self.migrated_grace();
         let kept = last.filter(|last| !with_garbage || last.garbage_basis == (applied, grace));
         if let Some(kept) = kept.filter(|kept| kept.applied == applied) {
             return Some(kept.clone());

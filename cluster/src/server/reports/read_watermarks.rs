@@ -51,9 +51,20 @@ type FetchedRetention = (Duration, Option<Arc<Retention>>);
 #[derive(Default)]
 pub(crate) struct ReadWatermarks {
     heard: Mutex<GatewayReads>,
-    shortage: Mutex<Option<Shortage>>,
+    /// Shortened while space has run out.
+    pub(in crate::server) deleted: GracePeriod,
+    /// Also shortened while the cluster spills.
+    pub(in crate::server) migrated: GracePeriod,
     /// The copy of a process that leads partitions.
     pub(in crate::server) fetched: tokio::sync::Mutex<Option<FetchedRetention>>,
+}
+
+/// The time for which dead blobs of one kind are kept.
+#[derive(Default)]
+pub(in crate::server) struct GracePeriod {
+    shortage: Mutex<Option<Shortage>>,
+    /// The time since which no shortage has been in effect.
+    calm_since: Mutex<Option<Duration>>,
 }
 
 /// A period in which the cluster was short of space.
@@ -184,7 +195,9 @@ impl ReadWatermarks {
         }
         retention
     }
+}
 
+impl GracePeriod {
     /// Records whether space is short now, and returns whether a shortage is in effect. Partitions
     /// must then tick even when idle, so that their time measures the short grace period.
     ///
@@ -198,7 +211,15 @@ impl ReadWatermarks {
             *shortage = Some(Shortage { began, last_seen });
         }
         *shortage = shortage.filter(|one| now.saturating_sub(one.last_seen) <= grace);
+        let mut calm_since = self.calm_since.lock();
+        *calm_since = shortage.is_none().then(|| calm_since.unwrap_or(now));
         shortage.is_some()
+    }
+
+    /// The age up to which all dead blobs are known to be kept.
+    fn covered(&self, normal: Duration, now: Duration) -> Duration {
+        let calm = now.saturating_sub(self.calm_since.lock().unwrap_or(now));
+        normal.min(SHORT_GRACE + calm)
     }
 
     /// The minimum retention of a dead blob. The short period applies only once the shortage is
@@ -231,11 +252,26 @@ impl MetadataService {
 
     /// The minimum retention of a dead blob before nodes may delete it (PROTOCOLS 20).
     pub(crate) fn garbage_grace(&self) -> Duration {
+        self.grace_of(&self.0.reads.deleted)
+    }
+
+    /// The same for a blob whose version was migrated. It is never longer.
+    pub(crate) fn migrated_grace(&self) -> Duration {
+        self.grace_of(&self.0.reads.migrated)
+    }
+
+    fn grace_of(&self, period: &GracePeriod) -> Duration {
         if enfilade_core::bugs::Bug::EarlyGarbage.is_on() {
             return Duration::ZERO;
         }
+        period.grace(self.0.settings.keeper.garbage_grace, self.0.env.clock.now())
+    }
+
+    /// How far back a restore is known to find the data of deleted versions on the drives.
+    #[doc(hidden)]
+    pub fn deleted_data_kept(&self) -> Duration {
         let normal = self.0.settings.keeper.garbage_grace;
-        self.0.reads.grace(normal, self.0.env.clock.now())
+        self.0.reads.deleted.covered(normal, self.0.env.clock.now())
     }
 }
 
@@ -352,7 +388,7 @@ mod tests {
     /// PROTOCOLS 20.
     #[test]
     fn the_grace_period_is_short_during_a_shortage_and_until_its_garbage_is_due() {
-        let (reads, normal) = (ReadWatermarks::default(), seconds(600));
+        let (reads, normal) = (GracePeriod::default(), seconds(600));
         let at = |now, short| {
             let in_effect = reads.note_space(short, normal, seconds(now));
             (in_effect, reads.grace(normal, seconds(now)).as_secs())
@@ -362,7 +398,10 @@ mod tests {
         assert_eq!(at(130, true), (true, 30));
         assert_eq!(at(730, false), (true, 30));
         assert_eq!(at(731, false), (false, 600));
+        let covered = |now| reads.covered(normal, seconds(now)).as_secs();
+        assert_eq!([731, 831, 2000].map(covered), [30, 130, 600]);
         assert_eq!(at(732, true), (true, 600));
+        assert_eq!(covered(732), 30);
     }
 
     /// PROTOCOLS 20.

@@ -24,6 +24,7 @@ pub mod rules;
 mod sweep;
 #[cfg(test)]
 mod tests;
+mod undone;
 mod upload;
 
 use enfilade_core::api::error::MetadataError;
@@ -39,6 +40,7 @@ pub(crate) use self::archive::await_online;
 pub(crate) use self::describe::{describe_bucket, refresh_descriptions, sync_manifest};
 pub(crate) use self::handlers::handler;
 pub(crate) use self::place::{Goal, Local, Version, drop_copies, place, place_publishing};
+pub use self::undone::undone_after;
 pub(crate) use self::upload::is_abandoned;
 use crate::jobs::JobError;
 use crate::path::types::TierError;

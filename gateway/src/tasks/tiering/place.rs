@@ -285,9 +285,10 @@ impl<'a> Version<'a> {
                     left = old.filter(|old| *old != class && !goal.copies.contains(old));
                     let keep = required.copies;
                     // Below level 3, only this call remembers to release the copy on that tier.
-                    let at_once = Level::new(store.view.root().level) >= Level::THIRD;
-                    let change = match left.is_some() && at_once {
+                    let level = Level::new(store.view.root().level);
+                    let change = match left.is_some() && level >= Level::THIRD {
                         true => Amendment::ChangeTier { class, keep },
+                        false if level >= Level::FOURTH => Amendment::Migrate { class, keep },
                         false => Amendment::DropLocal { class, keep },
                     };
                     self.amend(record, change).await?
@@ -536,6 +537,7 @@ impl<'a> Version<'a> {
         let sets_class = matches!(
             amendment,
             Amendment::DropLocal { .. }
+                | Amendment::Migrate { .. }
                 | Amendment::ChangeTier { .. }
                 | Amendment::Reclassify { .. }
                 | Amendment::Extension(Extension::Class(_))

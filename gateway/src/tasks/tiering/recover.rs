@@ -26,7 +26,7 @@ pub(super) use self::follow::Follower;
 use super::inventory::{self, Descriptions, ListedCopy, Releases, Verdict};
 use super::locks::lock_time;
 use super::manifest::{BucketDescription, Manifest};
-use super::sync_manifest;
+use super::{reload, sync_manifest, undone};
 use crate::jobs::{self, DynHandler, Handler, JobError, JobSpec, READ_ONLY, TaskContext};
 use crate::store::tier::format::crc64;
 use crate::store::tier::{is_ours, pack};
@@ -149,7 +149,11 @@ impl Recovery<'_> {
         }
         let _turn = self.turn(&manifest.key).lock().await;
         let root = store.view.root();
-        let Some(bucket) = self.descriptions.bucket(&root, &manifest.bucket) else {
+        let bucket = self.descriptions.bucket(&root, &manifest.bucket);
+        if self.is_undone(bucket, &manifest).await? {
+            return Ok(Verdict::Skipped(undone::UNDONE));
+        }
+        let Some(bucket) = bucket else {
             return self.add(&copy, &manifest).await;
         };
         if self.created.lock().await.contains(&bucket.name) {
@@ -157,6 +161,21 @@ impl Recovery<'_> {
         }
         // Boxed, because a walk holds many of these futures.
         Box::pin(self.revisit(bucket, &copy, &manifest)).await
+    }
+
+    /// Whether a restore has undone the write of a version. One that the cluster holds was only
+    /// changed later, and may have a stronger lock.
+    async fn is_undone(&self, bucket: Option<&Bucket>, manifest: &Manifest) -> Result<bool, JobError> {
+        let store = self.task.store();
+        let until_ms = undone::until_ms(store, &manifest.name);
+        if until_ms.is_none_or(|until_ms| manifest.modified_ms <= until_ms) {
+            return Ok(false);
+        }
+        let Some(bucket) = bucket else {
+            return Ok(true);
+        };
+        let at = ObjectKey::new(bucket.id, manifest.key.as_str());
+        Ok(reload(store, &at, manifest.stamp).await?.is_none())
     }
 
     /// Visits a copy whose bucket existed before this run.

@@ -12,6 +12,7 @@ use enfilade_remote::TierStore;
 use super::erase::erase;
 use super::inventory::{self, Descriptions, ListedCopy, Releases, Verdict, insist};
 use super::manifest::{BucketDescription, Manifest};
+use super::undone;
 use crate::jobs::{Handler, JobError, TaskContext};
 use crate::path::types::TierError;
 use crate::store::tier::format::{self, Component};
@@ -172,6 +173,12 @@ impl Pass<'_> {
             if self.was_overwritten(copy, subject).await? {
                 let reason = "kept an inherited copy whose key was overwritten";
                 return Ok(Verdict::Skipped(reason));
+            }
+            if let Some(until_ms) = undone::until_ms(store, &copy.name) {
+                let manifest = insist(|| Manifest::read(self.tier_store, &copy.name)).await?;
+                if manifest.modified_ms > until_ms {
+                    return Ok(Verdict::Skipped(undone::UNDONE));
+                }
             }
             return Err(JobError::Failed(format!(
                 "it holds {key:?}, which this cluster has no record of; run `enfilade tier recover`"

@@ -134,6 +134,12 @@ pub(crate) fn warnings(documents: &Documents) -> Vec<String> {
         )
     });
     let paused = jobs::paused(documents).into_iter();
-    let paused = paused.map(|id| format!("job {id} is paused: run `enfilade job resume {id}`"));
+    let paused = paused.map(|id| {
+        let advice = match id == JobSpec::Lifecycle.kind() {
+            true => "nothing expires; review the lifecycle rules, then run",
+            false => "run",
+        };
+        format!("job {id} is paused: {advice} `enfilade job resume {id}`")
+    });
     short.into_iter().chain(paused).collect()
 }

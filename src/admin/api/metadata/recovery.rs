@@ -7,9 +7,10 @@ use enfilade_core::api::encoding::{decode, encode};
 use enfilade_core::api::level::Level;
 use enfilade_core::api::restore::ExportQuery;
 use enfilade_core::api::root::{RootCommand, RootView};
+use enfilade_gateway::jobs::{self, JobSpec};
 use enfilade_placement::{BucketId, Drive, EnclosureState};
 use enfilade_recovery::inventory::Inventory;
-use enfilade_recovery::{check, extents};
+use enfilade_recovery::{check, extents, undo};
 use http::Method;
 use tokio::time::{Instant, timeout};
 
@@ -65,6 +66,10 @@ async fn describe(cluster: &Cluster) -> Result<Recovery, AdminError> {
     // The shared view has the time of the last change, and the countdown needs the current time.
     let view = cluster.metadata.watch(0, Duration::ZERO).await?;
     let mut recovery = status::recovery(&view);
+    if view.recovery.is_some() {
+        let paused = jobs::paused(&*cluster.documents().await?);
+        recovery.expiry_paused = paused.iter().any(|id| id == JobSpec::Lifecycle.kind());
+    }
     if view.is_recovering()
         && let Some(loading) = cluster.metadata.loading().await?
     {
@@ -142,6 +147,8 @@ async fn finish(cluster: Cluster, Json(request): Json<FinishRequest>) -> Reply<R
             ))
         })?;
     }
+    let kept = undo::keep_undone(&cluster.admin.services()?).await;
+    kept.map_err(AdminError::unavailable)?;
     // The root group still waits for the listed drives that are present.
     let without = match request.force {
         true => view.topology.drives.keys().copied().collect(),

@@ -26,7 +26,7 @@ pub(in crate::partition) fn apply(
             garbage.pending &= !bit(*member);
             acked.insert((ack.volume, *member));
         }
-        if garbage.pending == 0 {
+        if garbage.is_dropped() {
             txn.delete(Table::Side, key);
         } else {
             typed::store(txn, Table::Side, key, &garbage);

@@ -53,6 +53,10 @@ pub(super) fn apply(
         Amendment::DropLocal { class, keep } => {
             drop_local(rows, &mut residency, &old, *class, keep)?
         }
+        Amendment::Migrate { class, keep } => {
+            rows.is_migration = true;
+            drop_local(rows, &mut residency, &old, *class, keep)?
+        }
         Amendment::ChangeTier { class, keep } => {
             let left = residency.class;
             let left = left.filter(|left| left != class && !keep.contains(left));
@@ -151,6 +155,7 @@ fn amend(
         Amendment::Reclassify { class, .. } => result.set_class(class.clone()),
         // The caller applies these, because they change other rows too.
         Amendment::DropLocal { .. }
+        | Amendment::Migrate { .. }
         | Amendment::ChangeTier { .. }
         | Amendment::Attach { .. }
         | Amendment::Relocate { .. } => {}

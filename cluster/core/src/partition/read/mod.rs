@@ -353,16 +353,16 @@ pub fn garbage(
     query: &GarbageQuery,
     grace_ms: u64,
 ) -> Result<Vec<GarbageEntry>, RowsError> {
-    unread_garbage(rows, query, grace_ms, None)
+    unread_garbage(rows, query, (grace_ms, grace_ms), None)
 }
 
 /// As [`garbage`]. With a `retention`, blobs younger than the query's `spare` are also due, unless
-/// a read needs them.
+/// a read needs them. Migrated blobs wait for `grace_ms`, and the others for `deleted_ms` too.
 #[doc(hidden)]
 pub fn unread_garbage(
     rows: &dyn Rows,
     query: &GarbageQuery,
-    grace_ms: u64,
+    (grace_ms, deleted_ms): (u64, u64),
     retention: Option<&Retention>,
 ) -> Result<Vec<GarbageEntry>, RowsError> {
     let side = Side::new(query.partition);
@@ -390,7 +390,8 @@ pub fn unread_garbage(
                 tracing::trace!(target: "guard", "garbage is kept during its grace period");
                 return Ok(typed::go_on_while(false));
             };
-            if garbage.pending & bit(member) != 0 && !is_needed(&garbage) {
+            let is_due = garbage.is_migrated() || garbage.since.0.saturating_add(deleted_ms) <= now.0;
+            if is_due && garbage.pending & bit(member) != 0 && !is_needed(&garbage) {
                 due.push(GarbageEntry {
                     sequence,
                     volume,

@@ -17,7 +17,7 @@ use crate::store::{AMENDMENTS_MAX, Change};
 use crate::tasks::tiering::inventory::{Releases, has_inherited_copy, insist, predates_restore};
 use crate::tasks::tiering::locks::stronger;
 use crate::tasks::tiering::manifest::Manifest;
-use crate::tasks::tiering::{contended, place, reload};
+use crate::tasks::tiering::{contended, place, reload, undone};
 
 /// The most delete markers in a row that a recovery looks through.
 const MARKERS_MAX: u32 = 100;
@@ -147,8 +147,11 @@ impl Follower<'_> {
     ) -> Result<Vec<KeyOp>, JobError> {
         let store = self.task.store();
         let mut plan = self.relock(record, &self.lock(record, manifest).await);
-        // The metadata has the last word on a version that it describes on another tier.
-        if (self.other_copies(record)).any(|copy| store.remotes.owns(copy.remote)) {
+        // The metadata has the last word on a version that it describes on another tier, and after
+        // it was set back on purpose.
+        if (self.other_copies(record)).any(|copy| store.remotes.owns(copy.remote))
+            || undone::until_ms(store, &manifest.name).is_some()
+        {
             return Ok(plan);
         }
         let is_versioned = bucket.versioning != Versioning::Off;
