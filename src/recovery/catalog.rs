@@ -8,6 +8,7 @@
 //! wrong then or is now (PROTOCOLS 3).
 
 use std::cmp::Reverse;
+use std::ffi::OsStr;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -36,6 +37,11 @@ pub struct Backup {
 }
 
 impl Backup {
+    /// The name of its folder, which its copies on other drives have too.
+    pub(super) fn name(&self) -> &OsStr {
+        self.folder.file_name().unwrap_or_default()
+    }
+
     /// The size of its files.
     pub(super) fn bytes(&self) -> u64 {
         self.manifest.files.iter().map(|file| file.bytes).sum()
@@ -171,11 +177,12 @@ impl Retention {
 /// Removes the oldest backups, and those with a damaged manifest, after `new` was verified.
 pub(super) fn rotate(stores: &[PathBuf], new: &Backup, retention: Retention) -> Result<()> {
     let mut others = in_stores(stores, new.manifest.cluster);
-    others.retain(|other| other.folder != new.folder && !retention.protects(other));
-    let surplus = others.into_iter().skip(retention.keep.saturating_sub(1));
+    others.retain(|other| other.name() != new.name() && !retention.protects(other));
+    let backups = others.chunk_by(|one, other| one.name() == other.name());
+    let surplus = backups.skip(retention.keep.saturating_sub(1)).flatten();
     let damaged = stores.iter().flat_map(|store| named(store));
     let damaged = damaged.filter(|folder| *folder != new.folder && is_damaged(folder));
-    let mut folders = surplus.map(|old| old.folder).chain(damaged);
+    let mut folders = surplus.map(|old| old.folder.clone()).chain(damaged);
     folders.try_for_each(|folder| discard(&folder))
 }
 

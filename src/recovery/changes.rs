@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
-use enfilade_cluster::backup::{self, BasePolicy, ChainDrive, Recorder};
+use enfilade_cluster::backup::{self, BasePolicy, ChainDrive, Recorder, Round};
 use enfilade_cluster::server::MetadataService;
 use enfilade_core::api::level::Level;
 use enfilade_core::api::root::RootView;
@@ -18,7 +18,7 @@ use enfilade_storage_node::server::StorageNode;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use crate::holders::savers;
+use crate::holders::{copies, fewest_hosts, savers};
 use crate::mirror::{Mirror, Source};
 use crate::{Connector, metrics, progress};
 
@@ -82,12 +82,25 @@ impl Workers {
     async fn next_round(&self, pause: Duration) -> Result<Option<Arc<RootView>>, ()> {
         let slept = self.stop.run_until_cancelled(self.env.clock.sleep(pause));
         slept.await.ok_or(())?;
+        Ok(self.view_if_saving())
+    }
+
+    fn view_if_saving(&self) -> Option<Arc<RootView>> {
         let view = Arc::clone(&self.view.borrow());
         let records = self.config.interval.0.is_some()
             && Level::new(view.level) >= Level::THIRD
             && !view.is_recovering()
             && (!self.is_shared || savers(&view).contains(&self.enclosure()));
-        Ok(records.then_some(view))
+        records.then_some(view)
+    }
+
+    fn round(&self, view: &RootView, is_last: bool) -> Round {
+        let enclosures = match self.is_shared {
+            true => savers(view).len(),
+            false => fewest_hosts(view),
+        };
+        let copies = copies(view, enclosures);
+        Round { copies, is_last }
     }
 
     /// The engines of the drives that work, and that are not drained unless all are. They keep the
@@ -139,7 +152,8 @@ impl Workers {
             let Some(view) = view else { continue };
             let (began_ms, its) = (self.env.clock.wall_ms(), Arc::clone(&recorder));
             progress::update(replica, |_| ());
-            let saved = self.on_drives(&view, move |drives| match its.save_changes(drives) {
+            let round = self.round(&view, false);
+            let saved = self.on_drives(&view, move |drives| match its.save_changes(drives, round) {
                 // `status` reports a root group without a leader.
                 Err(backup::BackupError::Service(_)) => Ok(false),
                 saved => saved,
@@ -151,6 +165,14 @@ impl Workers {
                 });
             }
             self.note("save metadata changes", saved.map(drop), &mut has_failed);
+        }
+        // The gateway has stopped by now, so a clean stop leaves none of its writes unsaved.
+        if let Some(view) = self.view_if_saving() {
+            let round = self.round(&view, true);
+            let saved = self.on_drives(&view, move |drives| recorder.save_changes(drives, round));
+            if let Err(error) = saved.await {
+                tracing::warn!(error = format!("{error:#}"), "failed to save the last metadata changes");
+            }
         }
     }
 

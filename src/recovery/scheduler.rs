@@ -21,7 +21,7 @@ use tokio_util::sync::CancellationToken;
 use super::catalog::{self, Backup, Retention};
 use super::writer::{NoSpace, Store};
 use super::{changes, journal};
-use crate::holders::chosen;
+use crate::holders::{chosen, copies};
 use crate::{Connector, metrics, progress, reports};
 
 /// The delay before the first backup, so that the other enclosures have attached their drives.
@@ -36,8 +36,8 @@ const PARTITIONS_PER_SCAN: usize = 50;
 /// The delay after a failure doubles from [`SCAN_PERIOD`] up to this.
 const RETRY_MAX: Duration = Duration::from_secs(600);
 
-/// A shutdown waits this long for a backup that is blocked on its drive.
-const STOP_TIMEOUT: Duration = Duration::from_secs(2);
+/// A shutdown waits this long for the last changes, and for a backup that is blocked on its drive.
+const STOP_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// The enclosures of one process take turns: a metadata replica serves few exports at a time.
 static TURN: Mutex<()> = Mutex::const_new(());
@@ -110,7 +110,7 @@ impl Scheduler {
         }
     }
 
-    /// Abandons a backup in progress, and releases the drives.
+    /// Saves the last changes, abandons a backup in progress, and releases the drives.
     pub async fn stop(self) {
         let stopped = tokio::time::timeout(STOP_TIMEOUT, self.workers.shutdown());
         if stopped.await.is_err() {
@@ -191,15 +191,20 @@ impl Worker {
                 && (backup.manifest.begun_ms >= requested_ms || requested_ms > now_ms)
                 && age.is_some_and(|age| Duration::from_millis(age) < interval)
         };
+        let is_due = !backups.iter().any(is_recent);
         if clock.now() < self.not_before
-            || backups.iter().any(is_recent)
             || !chosen(&view).contains(&identity.enclosure)
+            || (!is_due && lacking(&stores, &backups, &view).is_empty())
         {
             return;
         }
         let _turn = env::block_on(TURN.lock());
         let began = clock.now();
-        let delay = match self.take(&stores, &backups, &view) {
+        let taken = match is_due {
+            true => self.take(&stores, &backups, &view),
+            false => Ok(()),
+        };
+        let delay = match taken.and_then(|()| self.replicate(&stores, &view)) {
             // Backups that are slow for their interval run at most half of the time.
             Ok(()) => {
                 self.retry = SCAN_PERIOD;
@@ -249,9 +254,9 @@ impl Worker {
     /// The newest backup, if a request brought it early. The next one replaces it, so that requests
     /// do not push out the history that the schedule keeps.
     fn superseded<'a>(&self, backups: &'a [Backup]) -> Option<&'a Backup> {
-        let ([newest, former, ..], Some(interval)) = (backups, self.config.interval.0) else {
-            return None;
-        };
+        let newest = backups.first()?;
+        let former = backups.iter().find(|one| one.name() != newest.name())?;
+        let interval = self.config.interval.0?;
         let gap = newest
             .manifest
             .begun_ms
@@ -261,21 +266,31 @@ impl Worker {
         (is_early && *reports::requested().borrow() > 0).then_some(newest)
     }
 
-    /// Writes a backup to the drive with the most space, and then rotates the older ones.
-    fn take(&self, stores: &[Store], older: &[Backup], view: &RootView) -> Result<()> {
-        let healthy = |store: &&Store| {
-            let drive = view.topology.drives.get(&store.engine.id());
-            drive.is_some_and(|drive| drive.state == DriveState::Healthy)
-        };
-        let leaving = view.moves.leaving(&view.topology);
-        let merit = |store: &&Store| (!leaving.contains(&store.engine.id()), store.space());
-        let store = stores.iter().filter(healthy).max_by_key(merit);
-        let store = store.context("the enclosure serves no healthy drive")?;
-        let drive = store.engine.id();
-        let retention = Retention {
+    fn retention(&self, view: &RootView) -> Retention {
+        Retention {
             keep: self.config.keep.get() as usize,
             keep_before: view.keeps_unnamed().then_some(view.incarnation),
-        };
+        }
+    }
+
+    /// Copies the newest backup to further drives, until m+1 of the cluster hold one.
+    fn replicate(&self, stores: &[Store], view: &RootView) -> Result<()> {
+        let backups = catalog::in_stores(&folders(stores), self.node.identity().cluster);
+        for store in lacking(stores, &backups, view) {
+            let drive = store.engine.id();
+            make_space(store, backups[0].bytes(), &backups, self.retention(view))?;
+            let copied = store.copy(&backups[0], &self.stop);
+            copied.with_context(|| format!("cannot copy a backup to drive {drive}"))?;
+        }
+        Ok(())
+    }
+
+    /// Writes a backup to the drive with the most space, and then rotates the older ones.
+    fn take(&self, stores: &[Store], older: &[Backup], view: &RootView) -> Result<()> {
+        let store = by_merit(stores, view).into_iter().next();
+        let store = store.context("the enclosure serves no healthy drive")?;
+        let drive = store.engine.id();
+        let retention = self.retention(view);
         let expected = older.first().map_or(0, Backup::bytes);
         make_space(store, expected, older, retention)?;
         // After many failures it is tried anyway: the metadata may have shrunk.
@@ -292,7 +307,8 @@ impl Worker {
                 let superseded = self
                     .superseded(older)
                     .filter(|one| !retention.protects(one));
-                let removed = superseded.map_or(Ok(()), |one| catalog::discard(&one.folder));
+                let is_superseded = |one: &&Backup| superseded.is_some_and(|it| it.name() == one.name());
+                let removed = (older.iter().filter(is_superseded)).try_for_each(|one| catalog::discard(&one.folder));
                 if let Err(error) =
                     removed.and_then(|()| catalog::rotate(&folders, &new, retention))
                 {
@@ -312,6 +328,31 @@ impl Worker {
     }
 }
 
+/// The healthy drives: those that stay in the cluster first, and then by their space.
+fn by_merit<'a>(stores: &'a [Store], view: &RootView) -> Vec<&'a Store> {
+    let is_healthy = |store: &&Store| {
+        let drive = view.topology.drives.get(&store.engine.id());
+        drive.is_some_and(|drive| drive.state == DriveState::Healthy)
+    };
+    let leaving = view.moves.leaving(&view.topology);
+    let mut healthy = Vec::from_iter(stores.iter().filter(is_healthy));
+    healthy.sort_by_cached_key(|store| (!leaving.contains(&store.engine.id()), store.space()));
+    healthy.reverse();
+    healthy
+}
+
+/// The drives that should get a copy of the newest backup.
+fn lacking<'a>(stores: &'a [Store], backups: &[Backup], view: &RootView) -> Vec<&'a Store> {
+    let Some(newest) = backups.first() else {
+        return Vec::new();
+    };
+    let held = Vec::from_iter(backups.iter().filter(|one| one.name() == newest.name()));
+    let mut others = by_merit(stores, view);
+    others.retain(|store| held.iter().all(|one| !one.folder.starts_with(&store.folder)));
+    others.truncate(copies(view, chosen(view).len()).saturating_sub(held.len()));
+    others
+}
+
 fn folders(stores: &[Store]) -> Vec<PathBuf> {
     stores.iter().map(|store| store.folder.clone()).collect()
 }
@@ -323,8 +364,9 @@ fn make_space(store: &Store, needed: u64, backups: &[Backup], retention: Retenti
         return Ok(());
     }
     let older = backups.iter();
-    let older = older.skip_while(|one| backup::verify(&one.folder).is_err());
-    let mut spare: Vec<&Backup> = older.skip(1).collect();
+    let mut older = older.skip_while(|one| backup::verify(&one.folder).is_err());
+    let kept = older.next().map(Backup::name);
+    let mut spare: Vec<&Backup> = older.filter(|one| Some(one.name()) != kept).collect();
     spare.retain(|one| {
         one.folder.starts_with(&store.folder) && one.folder.exists() && !retention.protects(one)
     });

@@ -1,7 +1,8 @@
 //! Writes one backup to one drive, within the space that backups may take there.
 
-use std::fs;
-use std::path::PathBuf;
+use std::fs::{self, DirBuilder};
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::{Context as _, Result, bail};
@@ -116,14 +117,44 @@ impl Store {
                 written = backup::write(&source, &partial, env) => written?,
             };
             let folder = self.folder.join(catalog::name(&manifest, stores));
-            fs::rename(&partial, &folder)
-                .and_then(|()| files::sync_folder(&self.folder))
-                .and_then(|()| files::sync_folder(&self.folder.join("..")))
-                .context("cannot rename the finished backup")?;
+            self.name(&folder)?;
             Ok(Some(Backup { folder, manifest }))
         });
         let _ = catalog::remove(&partial);
         written
+    }
+
+    /// Copies a backup from another drive, and verifies the copy. Blocks.
+    pub(super) fn copy(&self, original: &Backup, stop: &CancellationToken) -> Result<()> {
+        let partial = self.folder.join(PARTIAL);
+        let copy = || {
+            self.reserve(original.bytes())?;
+            catalog::remove(&partial)?;
+            DirBuilder::new().recursive(true).mode(0o700).create(&partial)?;
+            for file in fs::read_dir(&original.folder)? {
+                if stop.is_cancelled() {
+                    return Ok(());
+                }
+                let file = file?;
+                let to = partial.join(file.file_name());
+                fs::copy(file.path(), &to)?;
+                fs::File::open(to)?.sync_all()?;
+            }
+            files::sync_folder(&partial)?;
+            backup::verify(&partial)?;
+            self.name(&self.folder.join(original.name()))
+        };
+        let copied = copy();
+        let _ = catalog::remove(&partial);
+        copied
+    }
+
+    /// Durably gives the backup that was just verified its name.
+    fn name(&self, folder: &Path) -> Result<()> {
+        fs::rename(self.folder.join(PARTIAL), folder)
+            .and_then(|()| files::sync_folder(&self.folder))
+            .and_then(|()| files::sync_folder(&self.folder.join("..")))
+            .context("cannot rename the finished backup")
     }
 }
 

@@ -21,6 +21,6 @@ use enfilade_core::backup::{MANIFEST, file, path_of, read};
 pub use load::{SavedRoot, load};
 pub(crate) use record::saved_ends;
 #[doc(hidden)]
-pub use record::{BasePolicy, ChainDrive, Recorder, Revisions};
+pub use record::{BasePolicy, ChainDrive, Recorder, Revisions, Round};
 pub use restore::{RestoreSummary, Restored, Target, restore};
 pub use write::{Source, write};

@@ -45,7 +45,10 @@ const IDLE_MS: u64 = 30_000;
 /// A round fails if the root group does not respond within this time.
 const ROOT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A round waits this often, for this long, until an entry is durable in the local log.
+/// The last round waits this long for it, and then uses the root state that it knows.
+const LAST_ROOT_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// A round waits this often, for this long, for the local replica.
 const SYNC_POLLS: (u32, Duration) = (100, Duration::from_millis(10));
 
 /// A drive that can hold chains.
@@ -90,18 +93,33 @@ pub struct Revisions {
     pub saved: u64,
 }
 
-/// Keeps a chain for each group of a process. One thread may save changes while another saves
+/// The options of a round of saving.
+#[derive(Debug, Clone, Copy)]
+pub struct Round {
+    /// The number of drives that get a chain of each group, if there are so many.
+    pub copies: usize,
+    /// Whether the process is stopping. The other replicas may have stopped already.
+    pub is_last: bool,
+}
+
+/// A group, and a drive with one of its chains.
+type ChainId = (PartitionId, DriveId);
+
+/// The ends of the chains that each group continues. The first goes to the backup tier.
+type Tails = BTreeMap<PartitionId, Vec<Tail>>;
+
+/// Keeps chains for each group of a process. One thread may save changes while another saves
 /// bases.
 pub struct Recorder {
     service: MetadataService,
     enclosure: EnclosureId,
-    tails: Mutex<BTreeMap<PartitionId, Tail>>,
-    /// The drive and index of each group's newest base.
-    bases: Mutex<BTreeMap<PartitionId, (DriveId, u64)>>,
-    /// The index of each group's base, and its age, when its chain was last read back.
-    verified: Mutex<BTreeMap<PartitionId, (u64, Duration)>>,
-    /// The drive of each damaged chain, and the index after which its log must start again.
-    damaged: Mutex<BTreeMap<PartitionId, (DriveId, u64)>>,
+    tails: Mutex<Tails>,
+    /// The index of each chain's newest base.
+    bases: Mutex<BTreeMap<ChainId, u64>>,
+    /// The index of each chain's base, and its age, when the chain was last read back.
+    verified: Mutex<BTreeMap<ChainId, (u64, Duration)>>,
+    /// The index after which the log of each damaged chain must start again.
+    damaged: Mutex<BTreeMap<ChainId, u64>>,
     /// The chains that are known not to contradict their replicas.
     compared: Mutex<BTreeSet<(DriveId, PartitionId)>>,
     revisions: Mutex<Revisions>,
@@ -132,15 +150,26 @@ impl Recorder {
 
     /// The index of the newest base that the log continues.
     fn base_of(&self, group: PartitionId, tail: &Tail) -> Option<u64> {
-        let (drive, index) = *self.bases.lock().get(&group)?;
+        let index = *self.bases.lock().get(&(group, tail.drive))?;
         let is_intact = self.damage(group, tail).is_none();
-        (is_intact && drive == tail.drive && index >= tail.start).then_some(index)
+        (is_intact && index >= tail.start).then_some(index)
+    }
+
+    /// Whether a group has chains, and each of them a base.
+    fn are_based(&self, tails: &Tails, group: PartitionId) -> bool {
+        let is_based = |tail| self.base_of(group, tail).is_some();
+        (tails.get(&group)).is_some_and(|tails| !tails.is_empty() && tails.iter().all(is_based))
+    }
+
+    /// Whether a chain can rebuild the state at its end.
+    fn is_whole(&self, group: PartitionId, tail: &Tail) -> bool {
+        (self.base_of(group, tail)).is_some_and(|base| base <= tail.last.index)
     }
 
     /// The index up to which a chain is useless, unless its log has started again since.
     fn damage(&self, group: PartitionId, tail: &Tail) -> Option<u64> {
-        let (drive, index) = *self.damaged.lock().get(&group)?;
-        (drive == tail.drive && index >= tail.start).then_some(index)
+        let index = *self.damaged.lock().get(&(group, tail.drive))?;
+        (index >= tail.start).then_some(index)
     }
 
     /// The name of each file of a drive's chains within its folder, and the length that will not
@@ -156,6 +185,7 @@ impl Recorder {
                 |tail: &&Tail| tail.drive == drive.id && chain == self.chain(drive, chain.group);
             let tail = tails
                 .get(&chain.group)
+                .and_then(|tails| tails.first())
                 .filter(is_continued)
                 .filter(|_| wanted(chain.group));
             for file in chain.files() {
@@ -182,36 +212,42 @@ impl Recorder {
     ///
     /// # Errors
     /// When the root group does not respond, or a chain cannot be written. The others are saved.
-    pub fn save_changes(&self, drives: &[ChainDrive]) -> Result<bool, BackupError> {
-        let own = self.service.local_view().map_or(0, |view| view.revision);
+    pub fn save_changes(&self, drives: &[ChainDrive], round: Round) -> Result<bool, BackupError> {
         let groups = self.service.groups().all();
-        let is_held = |id: &PartitionId| self.service.groups().get(*id).is_some();
-        let is_served = |tail: &Tail| drives.iter().any(|drive| drive.id == tail.drive);
-        (self.tails.lock()).retain(|id, tail| is_held(id) && is_served(tail));
+        let usable = Vec::from_iter(drives.iter().filter(|drive| drive.space > 0));
+        let copies = round.copies.min(usable.len()).max(1);
+        self.tails.lock().retain(|id, tails| {
+            tails.retain(|tail| drives.iter().any(|drive| drive.id == tail.drive));
+            self.service.groups().get(*id).is_some()
+        });
         let saved_ms = self.service.env().clock.wall_ms();
-        let changed = |group: &Arc<Group>| {
-            let saved = self
-                .tails
-                .lock()
-                .get(&group.id)
-                .filter(|tail| tail.is_recent(saved_ms))
-                .map(|tail| tail.last.index);
-            let is_saved = saved == Some(*group.applied().borrow());
+        let unsaved = |group: &Arc<Group>| {
+            let applied = *group.applied().borrow();
+            let is_saved = |tail: &Tail| tail.is_recent(saved_ms) && tail.last.index == applied;
+            let are_saved = |tails: &Vec<Tail>| tails.len() == copies && tails.iter().all(is_saved);
+            if self.tails.lock().get(&group.id).is_some_and(are_saved) {
+                return None;
+            }
             // A replica that is being replaced has no place, and the others save its group.
-            let place = (!is_saved).then(|| group.place().ok().flatten()).flatten();
-            Some((Arc::clone(group), place?))
+            Some((Arc::clone(group), group.place().ok()??))
         };
-        let changed = Vec::from_iter(groups.iter().filter_map(changed));
+        let (root, partitions): (Vec<_>, Vec<_>) =
+            groups.iter().partition(|group| group.id == PartitionId::ROOT);
+        let changed = Vec::from_iter(partitions.into_iter().filter_map(unsaved));
         // Read after the places, so that it knows all that they name.
-        let revision = env::block_on(self.revision()).map_err(BackupError::Service)?;
+        let revision = env::block_on(self.revision(round)).map_err(BackupError::Service)?;
+        // The root state comes last and is saved first, so that a restore admits the whole round.
+        let own = || self.service.local_view().map_or(0, |view| view.revision);
+        self.poll(|| root.is_empty() || own() >= revision);
         *self.revisions.lock() = Revisions {
             needed: revision,
-            saved: own,
+            saved: own(),
         };
         let (mut failure, mut saved) = (Ok(()), BTreeMap::new());
         let mut is_synced = true;
-        for (group, place) in changed {
-            if !self.await_sync(&group, place.index) {
+        for (group, place) in root.into_iter().filter_map(unsaved).chain(changed) {
+            // A chain that a crash left ahead of its replica would look like a rollback.
+            if !self.poll(|| group.has_synced(place.index)) {
                 is_synced = false;
                 continue;
             }
@@ -220,34 +256,38 @@ impl Recorder {
                 revision,
                 saved_ms,
             };
-            let mut tail = self.tails.lock().get(&group.id).cloned();
-            if let Err(error) = self.save(drives, &group, &point, &mut tail) {
+            let mut tails = self.tails.lock().get(&group.id).cloned().unwrap_or_default();
+            let result = match self.check_chains(drives, &group, &point.place) {
+                Ok(()) => self.save((&usable, copies), &group, &point, &mut tails),
+                Err(error) => {
+                    tails.clear();
+                    Err(error)
+                }
+            };
+            if result.is_err() {
                 // Its log must not grow without bound meanwhile.
                 saved.insert(group.id, u64::MAX);
-                (failure, tail) = (Err(error), None);
+                failure = result;
             }
-            match tail {
-                Some(tail) => self.tails.lock().insert(group.id, tail),
-                None => self.tails.lock().remove(&group.id),
-            };
+            self.tails.lock().insert(group.id, tails);
         }
         let tails = self.tails.lock().clone();
-        saved.extend(tails.iter().map(|(id, tail)| (*id, tail.last.index)));
+        for (id, tails) in &tails {
+            let least = tails.iter().map(|tail| tail.last.index).min();
+            saved.extend(least.map(|index| (*id, index)));
+        }
         self.service.groups().unsaved.report(self.enclosure, saved);
         let is_whole = |group: &Arc<Group>| {
-            tails.get(&group.id).is_some_and(|tail| {
-                let base = self.base_of(group.id, tail);
-                base.is_some_and(|base| base <= tail.last.index)
-            })
+            self.are_based(&tails, group.id)
+                && (tails[&group.id].iter()).all(|tail| self.is_whole(group.id, tail))
         };
         failure.map(|()| is_synced && groups.iter().all(is_whole))
     }
 
-    /// Waits until an entry is durable here. A chain that a crash left ahead of its replica would
-    /// look like a rollback.
-    fn await_sync(&self, group: &Group, index: u64) -> bool {
+    /// Waits briefly for a condition, and returns whether it holds.
+    fn poll(&self, holds: impl Fn() -> bool) -> bool {
         for _ in 0..SYNC_POLLS.0 {
-            if group.has_synced(index) {
+            if holds() {
                 return true;
             }
             env::block_on(self.service.pause(SYNC_POLLS.1));
@@ -261,51 +301,69 @@ impl Recorder {
     }
 
     /// The current revision of the root state. The wait ends when the service stops.
-    async fn revision(&self) -> Result<u64, MetadataError> {
+    async fn revision(&self, round: Round) -> Result<u64, MetadataError> {
         let client = in_process::client(&self.service);
-        tokio::select! {
+        let timeout = if round.is_last { LAST_ROOT_TIMEOUT } else { ROOT_TIMEOUT };
+        let confirmed = tokio::select! {
             biased;
-            _ = self.service.pause(ROOT_TIMEOUT) => {
+            _ = self.service.pause(timeout) => {
                 Err(MetadataError::Unavailable("the root group does not respond".to_owned()))
             }
-            view = client.watch_shared(0, Duration::ZERO) => Ok(view?.revision),
-        }
+            view = client.watch_shared(0, Duration::ZERO) => view,
+        };
+        let known = || self.service.known_view().filter(|_| round.is_last);
+        Ok(confirmed.or_else(|error| known().ok_or(error))?.revision)
     }
 
+    /// Adds a point to as many chains of a group. One that fails is dropped from `tails`.
     fn save(
         &self,
-        drives: &[ChainDrive],
+        (drives, copies): (&[&ChainDrive], usize),
         group: &Group,
         point: &Point,
-        tail: &mut Option<Tail>,
+        tails: &mut Vec<Tail>,
     ) -> Result<(), BackupError> {
-        self.check_chains(drives, group, &point.place)?;
-        let usable = |drive: &&ChainDrive| drive.space > 0;
-        let drives = Vec::from_iter(drives.iter().filter(usable));
-        let is_usable = |tail: &Tail| drives.iter().any(|drive| drive.id == tail.drive);
-        let known = tail.take().filter(is_usable);
-        let known = known.or_else(|| self.resume(&drives, group.id));
-        let is_new = known.is_none();
-        let tail = tail.insert(match known {
-            Some(known) => known,
-            None => Tail {
-                drive: choose(&drives, group.id)?,
-                last: Place::default(),
-                saved_ms: None,
-                start: 0,
-                file: None,
-            },
-        });
-        let Some(drive) = drives.iter().find(|drive| drive.id == tail.drive) else {
-            return Ok(());
-        };
+        let mut known = std::mem::take(tails).into_iter();
+        let mut free = drives.to_vec();
+        let mut result = Ok(());
+        for _ in 0..copies {
+            let tail = known.find(|tail| free.iter().any(|drive| drive.id == tail.drive));
+            let tail = tail.or_else(|| self.resume(&free, group.id));
+            let is_new = tail.is_none();
+            let mut tail = match tail {
+                Some(tail) => tail,
+                None => Tail {
+                    drive: choose(&free, group.id)?,
+                    last: Place::default(),
+                    saved_ms: None,
+                    start: 0,
+                    file: None,
+                },
+            };
+            let at = free.iter().position(|drive| drive.id == tail.drive);
+            let drive = free.remove(at.expect("the tail is on a free drive"));
+            match self.extend(drive, group, point, (&mut tail, is_new)) {
+                Ok(()) => tails.push(tail),
+                Err(error) => result = Err(error),
+            }
+        }
+        result
+    }
+
+    fn extend(
+        &self,
+        drive: &ChainDrive,
+        group: &Group,
+        point: &Point,
+        (tail, is_new): (&mut Tail, bool),
+    ) -> Result<(), BackupError> {
         let chain = self.chain(drive, group.id);
         // After a restart, a replica applies its last entries again.
         if point.place.index < tail.last.index {
             return Ok(());
         }
         let base = self.base_of(group.id, tail);
-        let is_whole = base.is_some_and(|base| base <= tail.last.index);
+        let is_whole = self.is_whole(group.id, tail);
         if is_whole
             && tail.is_recent(point.saved_ms)
             && is_idle(group, tail.last.index, point.place.index)

@@ -1,7 +1,7 @@
 //! Writes the bases of chains, and removes the files that newer ones make unnecessary.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::ops::ControlFlow;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use enfilade_core::backup::changes::{Chain, Frame, Kind, Place};
 use enfilade_placement::PartitionId;
 
 use super::continuity::end_after;
-use super::{ChainDrive, Recorder, Tail, no_space};
+use super::{ChainDrive, Recorder, Tail, Tails, no_space};
 use crate::api::root::RootView;
 use crate::backup::BackupError;
 use crate::backup::file::Writer;
@@ -72,34 +72,34 @@ impl Recorder {
                 result = Err(error);
             }
         };
-        let lacking = || {
-            let mut tails = self.tails.lock().clone();
-            tails.retain(|group, tail| self.base_of(*group, tail).is_none());
-            tails
+        let chains = || {
+            let tails = self.tails.lock().clone().into_iter();
+            let each = |(group, tails): (_, Vec<Tail>)| tails.into_iter().map(move |tail| (group, tail));
+            Vec::from_iter(tails.flat_map(each))
         };
-        let mut tried = lacking();
-        tried.iter().for_each(|(group, tail)| keep(*group, tail));
+        let mut tried = BTreeSet::new();
+        let mut due = if all { chains() } else { Vec::new() };
+        loop {
+            // The child of a split does not wait for all the others.
+            let mut next = chains();
+            next.retain(|(group, tail)| self.base_of(*group, tail).is_none());
+            next.extend(due.pop());
+            for (group, tail) in next {
+                if tried.insert((group, tail.drive)) {
+                    keep(group, &tail);
+                }
+            }
+            if due.is_empty() {
+                break;
+            }
+        }
         if !all {
             return result;
         }
         let tails = self.tails.lock().clone();
-        for (group, tail) in &tails {
-            // The child of a split does not wait for all the others.
-            for (group, tail) in lacking() {
-                if tried.insert(group, tail.clone()).is_none() {
-                    keep(group, &tail);
-                }
-            }
-            if !tried.contains_key(group) {
-                keep(*group, tail);
-            }
-        }
         // A child without a base depends on the old files of its parent.
-        let is_based = |group: &std::sync::Arc<Group>| {
-            let tail = tails.get(&group.id);
-            tail.is_some_and(|tail| self.base_of(group.id, tail).is_some())
-        };
-        let are_based = self.service.groups().all().iter().all(is_based);
+        let groups = self.service.groups().all();
+        let are_based = groups.iter().all(|group| self.are_based(&tails, group.id));
         let mut pruned = drives.to_vec();
         pruned.retain(|drive| are_based || drive.is_tight);
         if !pruned.is_empty() {
@@ -134,7 +134,7 @@ impl Recorder {
             .rfind(|(index, kind)| *kind == Kind::Base && *index >= tail.start);
         if let Some((base, age)) = newest.and_then(|base| Some((*base, self.age(&chain, base.0)?)))
         {
-            self.bases.lock().insert(group.id, (drive.id, base.0));
+            self.bases.lock().insert((group.id, drive.id), base.0);
             let later = files.iter().filter(|file| **file > base);
             let log: u64 = later.map(|file| size(chain.path(*file))).sum();
             let has_grown = log > LOG_BYTES_MIN.max(size(chain.path(base)) / 2);
@@ -150,7 +150,7 @@ impl Recorder {
         let written = self.write_base(&chain, group, space, goes_on);
         let _ = fs::remove_file(chain.folder.join(PARTIAL));
         if let Some(index) = written? {
-            self.bases.lock().insert(group.id, (drive.id, index));
+            self.bases.lock().insert((group.id, drive.id), index);
         }
         Ok(())
     }
@@ -164,7 +164,8 @@ impl Recorder {
         period: Duration,
         goes_on: &dyn Fn() -> bool,
     ) -> Result<(), BackupError> {
-        let last = self.verified.lock().get(&chain.group).copied();
+        let id = (chain.group, tail.drive);
+        let last = self.verified.lock().get(&id).copied();
         let last = last.filter(|(index, _)| *index == base).unwrap_or_default();
         if age.abs_diff(last.1) < period || base > tail.last.index {
             return Ok(());
@@ -177,13 +178,13 @@ impl Recorder {
         if !goes_on() {
             return Ok(());
         }
-        self.verified.lock().insert(chain.group, (base, age));
+        self.verified.lock().insert(id, (base, age));
         let read = read.and_then(|_| {
             let end = end_after(chain, base).filter(|(end, _)| end.index >= tail.last.index);
             end.map(drop).ok_or_else(broken)
         });
         if read.is_err() {
-            (self.damaged.lock()).insert(chain.group, (tail.drive, tail.last.index));
+            self.damaged.lock().insert(id, tail.last.index);
         }
         read
     }
@@ -241,7 +242,7 @@ impl Recorder {
         &self,
         drives: &[ChainDrive],
         view: &RootView,
-        tails: &BTreeMap<PartitionId, Tail>,
+        tails: &Tails,
         policy: BasePolicy,
     ) {
         let (now, mut unused) = (self.service.env().clock.now(), BTreeMap::new());
@@ -249,15 +250,15 @@ impl Recorder {
             let history = policy.history_on(drive);
             for chain in Chain::find(&drive.folder, 0) {
                 let is_current = chain.incarnation == view.incarnation;
-                let tail = tails.get(&chain.group).filter(|_| is_current);
-                if tail.is_some_and(|tail| tail.drive == drive.id) {
+                let mut continued = tails.get(&chain.group).into_iter().flatten();
+                if is_current && continued.any(|tail| tail.drive == drive.id) {
                     // A wrong clock would make all of the history look old.
                     if drive.is_tight || self.service.is_clock_right() {
                         self.shorten(&chain, history);
                     }
                     continue;
                 }
-                let is_replaced = tail.is_some_and(|one| self.base_of(chain.group, one).is_some())
+                let is_replaced = self.are_based(tails, chain.group)
                     && self.compared.lock().contains(&(drive.id, chain.group));
                 let is_needed = match is_current {
                     true => !is_replaced && self.is_expected(view, chain.group),

@@ -16,10 +16,15 @@ use super::harness::{Cluster, bucket, get};
 use super::replicas::view;
 use super::splits::split;
 use crate::api::MetadataClient as _;
-use crate::backup::{BackupError, BasePolicy, ChainDrive, Recorder, SavedRoot, load, write};
+use crate::backup::{BackupError, BasePolicy, ChainDrive, Recorder, Round, SavedRoot, load, write};
 use crate::env::Env;
 
 mod set_back;
+
+const ROUND: Round = Round {
+    copies: 1,
+    is_last: false,
+};
 
 /// A drive for each replica, and its recorder.
 struct Drives {
@@ -71,14 +76,14 @@ impl Drives {
             let (view, interval) = (view.clone(), self.interval);
             let round = move || {
                 if bases {
-                    recorder.save_changes(&drives)?;
+                    recorder.save_changes(&drives, ROUND)?;
                     let policy = BasePolicy {
                         interval,
                         history: interval,
                     };
                     recorder.save_bases((&drives, &view), (policy, true), &|| true)?;
                 }
-                recorder.save_changes(&drives)
+                recorder.save_changes(&drives, ROUND)
             };
             is_whole &= tokio::task::spawn_blocking(round).await.unwrap()?;
         }

@@ -148,7 +148,7 @@ async fn a_drive_that_appears_after_the_start_keeps_its_changes_and_stops_the_wr
         };
         cluster.leader(PartitionId::new(1)).await;
         assert_eq!(get(&*cluster.client(), bucket, &key(15)).await, None);
-        let round = tokio::task::spawn_blocking(move || recorder.save_changes(&[drive]));
+        let round = tokio::task::spawn_blocking(move || recorder.save_changes(&[drive], ROUND));
         assert!(report(&round.await.unwrap().unwrap_err()).contains(ADVICE));
         assert!(is_refused(&cluster, bucket).await);
         assert_eq!(contents(&drives), saved);
