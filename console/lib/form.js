@@ -10,7 +10,8 @@ import { button, errorBanner } from "./ui.js";
  * @typedef {object} Field
  * @property {string} name
  * @property {string} label
- * @property {"text" | "password" | "number" | "checkbox" | "select" | "textarea"} [type]
+ * @property {"text" | "password" | "number" | "datetime-local" | "checkbox" | "select"
+ *   | "textarea"} [type]
  * @property {string | number | boolean} [value]
  * @property {(string | [string, string])[]} [options] For a select: values, or [value, label].
  * @property {boolean} [required]

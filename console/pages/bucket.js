@@ -9,11 +9,13 @@ import { NONE, bytes, count, plural, time } from "../lib/format.js";
 import { poll } from "../lib/poll.js";
 import { href } from "../lib/router.js";
 import { table } from "../lib/table.js";
+import { toast } from "../lib/toast.js";
 import { badge, banner, button, card, empty, facts, loading, pageHeader } from "../lib/ui.js";
 import { ACL, OWNERSHIP, POLICY, PUBLIC_ACCESS } from "./access.js";
-import { breadcrumbs, inline, literal, permissions } from "./common.js";
+import { breadcrumbs, inline, literal, notApplied, permissions } from "./common.js";
 import { settingCard } from "./configuration.js";
 import { changeClass } from "./conversion.js";
+import { confirmDryRun } from "./dry-run.js";
 import { extractionCard } from "./extraction.js";
 import { lifecycleCard } from "./lifecycle.js";
 import { ENCRYPTION, LOCK } from "./protection.js";
@@ -73,7 +75,11 @@ export async function render(page) {
   const operators = "Only operators can see the class, the compression and the limits of a bucket.";
   page.root.append(
     breadcrumbs(bucket, ""),
-    pageHeader(["Settings of ", literal(bucket)]),
+    pageHeader(
+      ["Settings of ", literal(bucket)],
+      null,
+      session().admin_read && button("Roll back", () => rollBack(bucket), { disabled: readOnly() }),
+    ),
     ...(session().admin_read
       ? [
           h("div", { class: "columns" }, storageCard(page, bucket), spaceCard(page, bucket)),
@@ -162,6 +168,50 @@ function changeCompression({ name, compression, compress_encrypted: encrypted })
     submit: "Save",
     onSubmit: ({ kind, all }) =>
       post(path`/buckets/${name}`, { compression: kind, compress_encrypted: Boolean(all) }),
+  });
+}
+
+/**
+ * Takes the time in the browser's zone, in which the console also shows the times of versions.
+ * @param {string} bucket
+ */
+function rollBack(bucket) {
+  const zone = Intl.DateTimeFormat().resolvedOptions().timeZone;
+  const route = path`/buckets/${bucket}/rollback`;
+  return formDialog({
+    title: `Roll back ${bucket}`,
+    intro: "A job returns the keys to their state at an earlier time. Later versions are kept.",
+    fields: [
+      {
+        name: "local",
+        label: `Time (${zone})`,
+        type: "datetime-local",
+        required: true,
+        hint: "In the time zone of this browser. The dry run also shows it in UTC.",
+        attributes: { step: 1, max: "9999-12-31T23:59:59" },
+      },
+      { name: "prefix", label: "Prefix", placeholder: "All keys" },
+    ],
+    submit: "Dry run",
+    onSubmit: async ({ local = "", prefix = "" }) => {
+      const to = new Date(local).toISOString().replace(".000", "");
+      const keys = prefix ? ["the keys that begin with ", literal(prefix)] : "all keys";
+      const started = await confirmDryRun({
+        change: ["Return ", keys, ` in ${bucket} to ${time(to)} (${zone}), which is ${to}.`],
+        job: await post(route, { to, prefix, dry_run: true }),
+        totals: (job) => [
+          ["Keys to change", count(job.objects)],
+          ["To copy", `${bytes(job.bytes)} before parity`],
+        ],
+        submit: "Roll back",
+        apply: async () => {
+          /** @type {Job} */
+          const job = await post(route, { to, prefix, dry_run: false });
+          toast(`Started job ${job.id}`);
+        },
+      });
+      if (!started) throw notApplied();
+    },
   });
 }
 

@@ -1,4 +1,4 @@
-// Shows the result of a dry run before a change to tiering is applied.
+// Shows the result of a dry run before a change is applied.
 
 import { get, path, post } from "../lib/api.js";
 import { confirmDialog } from "../lib/dialog.js";
@@ -29,24 +29,33 @@ import { literal } from "./common.js";
  * @param {Child} options.change Describes the change.
  * @param {Job} options.job
  * @param {string[]} [options.warnings]
+ * @param {(job: Job) => [string, string][]} [options.totals] Labels what the job has counted.
+ * @param {string} [options.submit] The label of the confirming button.
  * @param {() => Promise<unknown>} options.apply
  * @returns {Promise<boolean>} Whether the change was applied.
  */
-export async function confirmDryRun({ change, job, warnings = [], apply }) {
+export async function confirmDryRun({
+  change,
+  job,
+  warnings = [],
+  totals = transfers,
+  submit = "Apply",
+  apply,
+}) {
   const [notices, result] = [h("div", { class: "slot" }), h("div", { class: "stack" })];
   const closed = new AbortController();
   const isCounting = () => ["running", "paused"].includes(job.state);
   const load = async () => {
-    patch(result, report(job, isCounting()));
+    patch(result, report(job, isCounting(), totals(job)));
     if (isCounting()) job = await get(path`/jobs/${job.id}`, closed.signal);
-    patch(result, report(job, isCounting()));
+    patch(result, report(job, isCounting(), totals(job)));
   };
   poll({ notices, signal: closed.signal }, load, 1);
   let applied = Promise.resolve(false);
   await confirmDialog({
     title: "Dry run",
     body: [h("p", null, change), warningBanners(warnings), notices, result],
-    submit: "Apply",
+    submit,
     action: () => (applied = apply().then(() => true)),
   });
   closed.abort();
@@ -58,16 +67,22 @@ export async function confirmDryRun({ change, job, warnings = [], apply }) {
 
 /**
  * @param {Job} job
- * @param {boolean} counting
+ * @returns {[string, string][]}
  */
-function report(job, counting) {
+function transfers(job) {
+  return [["Would be copied or moved", `${plural(job.objects, "object")}, ${bytes(job.bytes)}`]];
+}
+
+/**
+ * @param {Job} job
+ * @param {boolean} counting
+ * @param {[string, string][]} totals
+ */
+function report(job, counting, totals) {
   const finished = job.state === "done";
   return [
     warningBanners(job.warnings),
-    facts([
-      ["Examined", plural(job.scanned, "version")],
-      ["Would be copied or moved", `${plural(job.objects, "object")}, ${bytes(job.bytes)}`],
-    ]),
+    facts([["Examined", plural(job.scanned, "version")], ...totals]),
     counting && progress(job.total ? job.scanned / job.total : null, "Dry run"),
     counting && h("p", { class: "muted" }, `Still counting; ${count(job.objects)} found so far.`),
     finished && banner("info", "The dry run is complete. Nothing has changed yet."),
