@@ -17,6 +17,8 @@ fn objects_survive_a_faulty_tier_and_the_loss_of_the_cluster() {
         .unwrap();
     let text = String::from_utf8_lossy(&output.stdout);
     let errors = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{text}{errors}");
+    // The summary of a test run shows only the first lines of a failure.
+    let findings = text.split_once("  findings ").map_or("", |(_, rest)| rest);
+    assert!(output.status.success(), "{errors}findings {findings}{text}");
     assert!(text.contains("audit after the recovery"), "{text}");
 }
