@@ -38,6 +38,7 @@ use std::time::Duration;
 use enfilade_core::api::MetadataClient;
 use enfilade_core::api::key::ObjectKey;
 use enfilade_core::api::record::{Blob, Content};
+use enfilade_core::api::root::RootView;
 use enfilade_core::env::{Clock, Env};
 use enfilade_core::workers::Supervisor;
 use enfilade_placement::BlobId;
@@ -94,10 +95,10 @@ struct Inner {
     coding: Compute,
     /// For body digests, which are much slower and must not delay encoding.
     digesting: Compute,
-    marks: Marks,
+    marks: Arc<Marks>,
     missing: Reporter,
     reads: Arc<ActiveReads>,
-    /// Runs the read watermark and fault reporters until the data path is dropped.
+    /// Runs the reporters of reads, faults and commit marks until the data path is dropped.
     _workers: Supervisor,
     /// Drives with a recent read failure; tracked separately from write failures.
     sick: ExclusionList<DriveId>,
@@ -145,7 +146,10 @@ impl DataPath {
             codecs: Codecs::default(),
             coding: Compute::new(),
             digesting: Compute::new(),
-            marks: Marks::default(),
+            marks: Marks::start(
+                &workers,
+                (env.clone(), Arc::clone(&nodes), Arc::clone(&view)),
+            ),
             missing: Reporter::start(&workers, env.clone(), Arc::clone(&metadata)),
             reads,
             _workers: workers,
@@ -283,8 +287,8 @@ impl DataPath {
         self.inner.reads.begin(now, (at, content), &(0..u64::MAX))
     }
 
-    /// Records that the blob is now referenced. Later appends pass this on to its nodes, which
-    /// saves them an orphan check (PROTOCOLS 19). Best effort.
+    /// Records that the blob is now referenced. Its nodes learn of that with the next append, or
+    /// within seconds (PROTOCOLS 19). Best effort.
     pub fn committed(&self, blob: &Blob) {
         self.inner.marks.add(blob, &self.inner.view.root());
     }
@@ -359,23 +363,31 @@ impl Inner {
         volume: &Volume,
         member: usize,
     ) -> Result<(Arc<dyn ShardClient>, ShardAddress), ShardError> {
-        let root = self.view.root();
-        let drive = volume.members.get(member).copied().flatten();
-        let drive = drive.and_then(|drive| root.topology.drives.get(&drive));
-        let drive = drive.ok_or(ShardError::NotHere(Generation::default()))?;
-        let unknown = || ShardError::Unreachable(format!("enclosure {}", drive.enclosure));
-        let client = self.nodes.node(drive.enclosure).ok_or_else(unknown)?;
-        let at = ShardAddress {
-            cluster: root.cluster,
-            incarnation: root.incarnation,
-            drive: drive.id,
-            generation: drive.generation,
-            volume: volume.id,
-            epoch: volume.epoch,
-            member: u8::try_from(member).expect("a profile has at most 116 members"),
-        };
-        Ok((client, at))
+        shard(&*self.nodes, &self.view.root(), volume, member)
     }
+}
+
+fn shard(
+    nodes: &dyn Nodes,
+    root: &RootView,
+    volume: &Volume,
+    member: usize,
+) -> Result<(Arc<dyn ShardClient>, ShardAddress), ShardError> {
+    let drive = volume.members.get(member).copied().flatten();
+    let drive = drive.and_then(|drive| root.topology.drives.get(&drive));
+    let drive = drive.ok_or(ShardError::NotHere(Generation::default()))?;
+    let unknown = || ShardError::Unreachable(format!("enclosure {}", drive.enclosure));
+    let client = nodes.node(drive.enclosure).ok_or_else(unknown)?;
+    let at = ShardAddress {
+        cluster: root.cluster,
+        incarnation: root.incarnation,
+        drive: drive.id,
+        generation: drive.generation,
+        volume: volume.id,
+        epoch: volume.epoch,
+        member: u8::try_from(member).expect("a profile has at most 116 members"),
+    };
+    Ok((client, at))
 }
 
 /// The output of `future`, or `None` if it times out after `time`.

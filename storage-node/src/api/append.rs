@@ -27,7 +27,8 @@ pub struct AppendHeader {
     pub blob: BlobId,
     /// The number of the first stripe within the blob.
     pub first_stripe: u32,
-    /// One entry per fragment, for consecutive stripes.
+    /// One entry per fragment, for consecutive stripes. From level 4, an append without any
+    /// delivers only its commit marks.
     pub fragments: Vec<FragmentHeader>,
     /// The blob's owner. Gateways send it with every append (PROTOCOLS 19).
     pub owner: Option<Owner>,
@@ -51,7 +52,7 @@ pub struct FragmentHeader {
 pub struct AppendAck {
     /// The volume's epoch on the node.
     pub epoch: Epoch,
-    /// The size of the shard's log after the append.
+    /// The size of the shard's log after the append; 0 if that had no fragments.
     pub shard_bytes: u64,
 }
 

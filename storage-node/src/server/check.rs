@@ -25,7 +25,7 @@ fn invalid(reason: impl Into<String>) -> ShardError {
 /// Validates the header of an append.
 pub(super) fn header(header: &AppendHeader) -> Result<(), ShardError> {
     let count = header.fragments.len();
-    if count == 0 || count > FRAGMENTS_MAX {
+    if (count == 0 && header.committed.is_empty()) || count > FRAGMENTS_MAX {
         return Err(invalid(format!(
             "{count} fragments: must be 1 to {FRAGMENTS_MAX}"
         )));

@@ -417,6 +417,14 @@ impl AdmittedAppend {
             header,
         } = self;
         let (key, volume) = (shard_key(&header.at), header.at.volume);
+        if header.fragments.is_empty() {
+            let marked = engine.mark(key, header.committed).await;
+            marked.map_err(|error| shard_error(volume, error))?;
+            return Ok(AppendAck {
+                epoch: header.at.epoch,
+                shard_bytes: 0,
+            });
+        }
         let bytes = header.payload_len() as u64;
         let append = Append {
             epoch: header.at.epoch,
