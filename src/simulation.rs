@@ -14,6 +14,7 @@ use enfilade_host::settings::NodeConfig;
 use enfilade_host::signals::StopReason;
 use enfilade_host::transport::Transport;
 use enfilade_placement::{ClusterId, VolumeId};
+use enfilade_recovery::offline::Saved;
 use enfilade_storage_node::agent::DriveSpec;
 use enfilade_storage_node::api::Nodes;
 use tokio::sync::watch;
@@ -50,10 +51,10 @@ pub async fn node(
     process::serve(config, Some(drives), false, stop).await
 }
 
-fn replacing(cluster: ClusterId) -> restore::Consent {
-    restore::Consent {
+fn replacing(cluster: ClusterId) -> restore::Options<'static> {
+    restore::Options {
         replace: Some(cluster),
-        lost_stubs: false,
+        ..restore::Options::default()
     }
 }
 
@@ -62,10 +63,7 @@ fn replacing(cluster: ClusterId) -> restore::Consent {
 /// # Errors
 /// When the command would fail.
 pub async fn roll_forward(config: &NodeConfig, drives: &[std::path::PathBuf]) -> Result<()> {
-    let (cluster, from) = (
-        config.read_token()?.cluster,
-        restore::Saved::Changes(None, u64::MAX),
-    );
+    let (cluster, from) = (config.read_token()?.cluster, Saved::Changes(None, None));
     restore::node((from, drives), config, replacing(cluster))
         .await
         .map(drop)
@@ -77,13 +75,9 @@ pub async fn roll_forward(config: &NodeConfig, drives: &[std::path::PathBuf]) ->
 /// When the command would fail.
 pub async fn restore(backup: &Path, config: &NodeConfig) -> Result<()> {
     let cluster = config.read_token()?.cluster;
-    restore::node(
-        (restore::Saved::Full(backup), &[]),
-        config,
-        replacing(cluster),
-    )
-    .await
-    .map(drop)
+    restore::node((Saved::Full(backup), &[]), config, replacing(cluster))
+        .await
+        .map(drop)
 }
 
 /// A client of the metadata of a process's cluster.

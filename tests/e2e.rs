@@ -9,6 +9,8 @@
 mod audit;
 #[path = "e2e/backup_manual.rs"]
 mod backup_manual;
+#[path = "e2e/backup_tier.rs"]
+mod backup_tier;
 #[path = "e2e/bench.rs"]
 mod bench;
 #[path = "e2e/buckets.rs"]

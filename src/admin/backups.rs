@@ -9,8 +9,10 @@ use std::time::Duration;
 use enfilade_core::api::root::RootView;
 use enfilade_core::env::Env;
 use enfilade_host::transport::Transport;
-use enfilade_placement::EnclosureId;
+use enfilade_placement::{Enclosure, EnclosureId};
+use enfilade_recovery::Peers;
 use enfilade_recovery::holders::{chosen, savers};
+use enfilade_recovery::online::Holdings;
 use enfilade_recovery::progress::can_be_saved;
 pub use enfilade_recovery::reports::Report;
 use enfilade_recovery::reports::local_report;
@@ -32,6 +34,10 @@ const LATENESS_SECONDS: u64 = 60;
 /// The difference between two clocks that is tolerated.
 const SKEW_SECONDS: u64 = 60;
 
+/// The warning for [`Summary::tier_unrecoverable`].
+pub const TIER_UNRECOVERABLE: &str = "the backup tier is sealed, and cannot be recovered \
+    after a loss of the cluster until you run `enfilade keyring export`";
+
 /// The scheduled metadata backups.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
@@ -51,6 +57,8 @@ pub struct Summary {
     pub changes_overdue: bool,
     /// Whether the backup tier is more than ten minutes behind.
     pub tier_overdue: bool,
+    /// Whether the backup tier is sealed with a key that has not been exported.
+    pub tier_unrecoverable: bool,
     /// How far back `meta restore --until` is known to find the data of deleted and overwritten
     /// objects; `null` without saved changes.
     pub undo_seconds: Option<u64>,
@@ -87,6 +95,17 @@ pub(crate) async fn request(view: &RootView, admin: &Admin, ask: Request) -> Opt
     };
     let ages = futures::future::join_all(chosen(view).into_iter().map(&one)).await;
     Some(ages.into_iter().flatten().min()?.max(changes_ms?))
+}
+
+/// Reaches other enclosures on their admin ports.
+pub(crate) struct AdminPorts(pub(crate) Transport);
+
+#[async_trait::async_trait]
+impl Peers for AdminPorts {
+    async fn holdings(&self, enclosure: &Enclosure) -> anyhow::Result<Option<Holdings>> {
+        let client = AdminClient::peer(&enclosure.admin_address, &self.0, false)?;
+        client.post("restore/holdings", &()).await
+    }
 }
 
 async fn report_of(view: &RootView, transport: &Transport, id: EnclosureId) -> Option<Report> {
@@ -171,7 +190,11 @@ impl Summary {
                        drives and the logs of the nodes";
         let tier = "the backup tier is more than 10 min behind: see `enfilade tier list` and the \
                     logs of the nodes";
-        let others = [(self.changes_overdue, changes), (self.tier_overdue, tier)];
+        let others = [
+            (self.changes_overdue, changes),
+            (self.tier_overdue, tier),
+            (self.tier_unrecoverable, TIER_UNRECOVERABLE),
+        ];
         let others = others.into_iter().filter(|(is_due, _)| *is_due);
         self.warning()
             .into_iter()
@@ -205,16 +228,19 @@ impl fmt::Display for Summary {
         }
         let changes = self.changes_age_seconds.map(duration);
         changes.map_or(Ok(()), |age| write!(f, "; changes saved {age} ago"))?;
-        let undone = self.undo_seconds.filter(|seconds| *seconds > 0).map(duration);
-        undone.map_or(Ok(()), |time| write!(f, "; a restore finds the data of the last {time}"))
+        let undone = self
+            .undo_seconds
+            .filter(|seconds| *seconds > 0)
+            .map(duration);
+        undone.map_or(Ok(()), |time| {
+            write!(f, "; a restore finds the data of the last {time}")
+        })
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use enfilade_placement::{
-        ChainId, Drive, DriveId, DriveState, Enclosure, EnclosureState, Generation,
-    };
+    use enfilade_placement::{ChainId, Drive, DriveId, DriveState, EnclosureState, Generation};
 
     use super::*;
 

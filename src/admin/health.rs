@@ -90,7 +90,7 @@ impl Admin {
             }
             anyhow::Ok(facts)
         };
-        let (facts, backups) = tokio::join!(facts, backups::summary(&known, &self.transport),);
+        let (facts, backups) = tokio::join!(facts, self.backups(&known));
         let mut status = match &facts {
             Ok(facts) => status::build(facts, &self.processes()),
             Err(error) => {
@@ -140,6 +140,19 @@ impl Admin {
             self.monitor.set_status(Some(status.clone()));
         }
         status
+    }
+
+    async fn backups(&self, view: &enfilade_core::api::root::RootView) -> Option<backups::Summary> {
+        let summary = backups::summary(view, &self.transport).await?;
+        let is_unrecoverable = self.documents().is_ok_and(|cache| {
+            let documents = cache.current();
+            let exported = crate::keyring::newest_exported(&documents);
+            enfilade_recovery::mirror::is_unrecoverable(&documents, exported)
+        });
+        Some(backups::Summary {
+            tier_unrecoverable: is_unrecoverable,
+            ..summary
+        })
     }
 
     fn report_keys(&self, status: &mut model::Status) {

@@ -29,6 +29,7 @@ use parking_lot::Mutex;
 use prometheus::Registry;
 
 use self::file::{KeyFile, Keys};
+pub(crate) use self::manifest::newest_exported;
 use self::metrics::Metrics;
 pub(crate) use self::operations::KeyringError;
 use crate::api::routes::Admin;

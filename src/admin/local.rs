@@ -58,11 +58,6 @@ impl LocalDrives {
         nodes.map(|node| node.identity().enclosure.get()).collect()
     }
 
-    /// Whether some drive is still being opened.
-    pub(super) fn is_opening(&self) -> bool {
-        self.nodes().iter().any(|node| node.is_opening())
-    }
-
     /// The folders in which the process stores data. Does not touch the devices.
     pub(super) fn folders(&self) -> Folders {
         let engines = self.nodes().into_iter().flat_map(|node| node.engines());

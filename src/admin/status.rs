@@ -39,6 +39,7 @@ use enfilade_placement::replicas::tolerates;
 use enfilade_placement::{
     Drive, DriveId, DriveState, EnclosureId, EnclosureState, PartitionId, Topology, Volume,
 };
+pub(super) use enfilade_recovery::key_name;
 
 use self::classes::ClassReview;
 use self::stripes::Stripes;
@@ -467,16 +468,6 @@ fn group(id: PartitionId, facts: &Facts) -> model::Group {
             })
             .collect(),
     }
-}
-
-/// Formats a position in the key space as `BUCKET/KEY`.
-pub(super) fn key_name(view: &RootView, row: &RowPrefix) -> String {
-    let Some((bucket, key)) = row.parts() else {
-        return String::new();
-    };
-    let named = view.buckets.values().find(|one| one.id == bucket);
-    let bucket = named.map_or_else(|| bucket.to_string(), |one| one.name.clone());
-    format!("{bucket}/{key}")
 }
 
 /// The display name of a metadata group.

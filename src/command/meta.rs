@@ -184,7 +184,7 @@ fn list(args: &ListArgs) -> Result<()> {
     if args.json {
         return say(&format!("{}\n", serde_json::to_string_pretty(&listed)?));
     }
-    let changes = catalog::newest_changes(cluster, (None, &drives), u64::MAX)?;
+    let changes = catalog::newest_changes(&drives, cluster);
     let changes = changes.map_or_else(String::new, |root| {
         let age = duration(now_ms.saturating_sub(root.saved_ms) / 1000);
         format!("the root group saved its changes {age} ago: see `meta restore --latest`\n")

@@ -12,7 +12,7 @@ use enfilade_core::env::Env;
 use enfilade_crypto::tls::peer::Mode;
 use enfilade_host::credentials::{RootCredentials, Token};
 use enfilade_placement::units::ByteSize;
-use enfilade_placement::{ChainId, Profile};
+use enfilade_placement::{ChainId, ClusterId, Profile};
 
 use super::address;
 use super::host::{Host, HostArgs, Membership};
@@ -37,6 +37,10 @@ pub(crate) struct CreateArgs {
     /// Chain that this enclosure is the head of.
     #[arg(long, value_name = "ID", default_value = "1")]
     chain: ChainId,
+    /// Gives a new cluster the id of one that is lost for good, so that `meta restore` accepts its
+    /// backups [default: a new id].
+    #[arg(long, value_name = "ID")]
+    cluster_id: Option<ClusterId>,
 }
 
 /// Sets up the host, starts its node, bootstraps the cluster and prints a join token.
@@ -50,7 +54,7 @@ pub(crate) async fn run(args: CreateArgs) -> Result<()> {
     let flags = format!("{} {volume_target} {}", args.profile, args.chain);
     let host = Host::inspect(args.host, true, &flags)?;
     let membership = Membership {
-        token: cluster_token(&host, &env)?,
+        token: cluster_token(&host, args.cluster_id, &env)?,
         credentials: root_credentials(&host, &env)?,
         tls: Mode::Required,
         chain: Ok(args.chain),
@@ -104,11 +108,17 @@ async fn issue(client: &AdminClient) -> Result<JoinToken> {
 }
 
 /// A new token, or the one of the interrupted command.
-fn cluster_token(host: &Host, env: &Env) -> Result<Token> {
+fn cluster_token(host: &Host, wanted: Option<ClusterId>, env: &Env) -> Result<Token> {
     let mut new = Token::generate(env);
     let Some(cluster) = host.cluster() else {
+        new.cluster = wanted.unwrap_or(new.cluster);
         return Ok(new);
     };
+    ensure!(
+        wanted.is_none_or(|id| id == cluster),
+        "cannot use --cluster-id: this host has begun to create cluster {cluster}; omit the flag, \
+         or start again on empty folders"
+    );
     new.cluster = cluster;
     Ok(Token::from_file(&host.token_file())?.unwrap_or(new))
 }

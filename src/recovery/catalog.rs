@@ -14,7 +14,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, anyhow};
-use enfilade_cluster::backup::{self, BackupError, Manifest, SavedRoot};
+use enfilade_cluster::backup::verdict::{Medium, SavedState, newest_root};
+use enfilade_cluster::backup::{self, BackupError, Manifest, Places, Survey};
 use enfilade_cluster::server::StartError;
 use enfilade_core::env::Env;
 use enfilade_host::plural::duration;
@@ -23,7 +24,8 @@ use enfilade_host::shell;
 use enfilade_placement::{ClusterId, Incarnation};
 use enfilade_storage_node::drive::file::{BACKUPS, FileDrive};
 
-pub(super) use crate::newest::PARTIAL;
+/// The folder of a backup that has not been verified yet.
+pub(super) const PARTIAL: &str = "partial";
 
 const PREFIX: &str = "backup-";
 
@@ -91,15 +93,17 @@ pub fn list(drives: &[PathBuf], cluster: ClusterId) -> Vec<Backup> {
     in_stores(&stores, cluster)
 }
 
-/// The newest root state among the changes that were saved up to a time: below `folder`, or else on
-/// some drives. The drives need not be served.
-pub fn newest_changes(
-    cluster: ClusterId,
-    (folder, drives): (Option<&Path>, &[PathBuf]),
-    until_ms: u64,
-) -> Result<Option<SavedRoot>> {
-    let stores = stores_of(drives);
-    Ok(SavedRoot::newest(cluster, (folder, &stores), until_ms)?)
+/// The newest root state among the saved changes on some drives. The drives need not be served.
+pub fn newest_changes(drives: &[PathBuf], cluster: ClusterId) -> Option<SavedState> {
+    let places = Places {
+        cluster,
+        drives: stores_of(drives),
+        ..Places::default()
+    };
+    let survey = Survey::open(places);
+    let states = survey.roots.iter().map(|root| ((), &root.state));
+    let saved = states.filter(|(_, one)| one.is_loadable && one.medium == Medium::Changes);
+    newest_root(saved).map(|(_, state)| state.clone())
 }
 
 /// The drive folders found in the given shelf folders.
@@ -225,9 +229,7 @@ pub fn with_restore_steps(
             "BACKUP".to_owned(),
         ),
     };
-    let changes = newest_changes(cluster, (None, drives), u64::MAX)
-        .ok()
-        .flatten();
+    let changes = newest_changes(drives, cluster);
     let changes = changes.map_or_else(String::new, |root| {
         let age = duration(Env::real().clock.wall_ms().saturating_sub(root.saved_ms) / 1000);
         format!(

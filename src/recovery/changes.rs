@@ -1,5 +1,5 @@
-//! The workers that save the changes of a process's groups on the drives of one enclosure, and load
-//! partitions from them after a restore (PROTOCOLS 9).
+//! The workers that save the changes of a process's groups on the drives of one enclosure
+//! (PROTOCOLS 9).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,12 +30,6 @@ const BASES_PERIOD: Duration = Duration::from_secs(60);
 
 /// The pause between two uploads to a tier.
 const TIER_PERIOD: Duration = Duration::from_secs(15);
-
-/// The pause after a failure to load partitions.
-const RETRY: Duration = Duration::from_secs(2);
-
-/// A restore waits this long for drives that are being opened.
-const OPENING_MAX: Duration = Duration::from_secs(600);
 
 /// Chains may use space that objects may not: a full cluster still accepts deletes and small
 /// objects, and needs new bases after a restore, a split or the loss of a drive.
@@ -153,11 +147,12 @@ impl Workers {
             let (began_ms, its) = (self.env.clock.wall_ms(), Arc::clone(&recorder));
             progress::update(replica, |_| ());
             let round = self.round(&view, false);
-            let saved = self.on_drives(&view, move |drives| match its.save_changes(drives, round) {
-                // `status` reports a root group without a leader.
-                Err(backup::BackupError::Service(_)) => Ok(false),
-                saved => saved,
-            });
+            let saved =
+                self.on_drives(&view, move |drives| match its.save_changes(drives, round) {
+                    // `status` reports a root group without a leader.
+                    Err(backup::BackupError::Service(_)) => Ok(false),
+                    saved => saved,
+                });
             let saved = saved.await;
             if matches!(saved, Ok(true)) {
                 progress::update(replica, |one| {
@@ -171,7 +166,10 @@ impl Workers {
             let round = self.round(&view, true);
             let saved = self.on_drives(&view, move |drives| recorder.save_changes(drives, round));
             if let Err(error) = saved.await {
-                tracing::warn!(error = format!("{error:#}"), "failed to save the last metadata changes");
+                tracing::warn!(
+                    error = format!("{error:#}"),
+                    "failed to save the last metadata changes"
+                );
             }
         }
     }
@@ -193,8 +191,12 @@ impl Workers {
             }
             let saved = self.on_drives(&view, move |drives| {
                 let kept = drives.iter().map(|drive| policy.history_on(drive)).min();
-                let undone = kept.unwrap_or_default().min(this.service.deleted_data_kept());
-                progress::update(this.service.replica(), |one| one.undo_seconds = undone.as_secs());
+                let undone = kept
+                    .unwrap_or_default()
+                    .min(this.service.deleted_data_kept());
+                progress::update(this.service.replica(), |one| {
+                    one.undo_seconds = undone.as_secs()
+                });
                 // The node cannot reopen a failed drive while this holds its engine.
                 let goes_on =
                     || !this.stop.is_cancelled() && this.engines(&known).len() >= drives.len();
@@ -279,48 +281,4 @@ fn chain_drive(engine: &Engine) -> Option<ChainDrive> {
         space: (fill.capacity / 100 * FILL_PERCENT).saturating_sub(fill.used),
         is_tight: fill.used > fill.capacity / 100 * TIGHT.0 || backups > fill.capacity / TIGHT.1,
     })
-}
-
-/// Does a process's part of a restore in which the nodes load the partitions. `nodes` have the
-/// drives.
-pub fn start_loader(service: &MetadataService, nodes: Vec<Arc<StorageNode>>) -> Loader {
-    let service = service.clone();
-    Loader(tokio::spawn(async move {
-        let (mut logged, clock) = (String::new(), &service.env().clock);
-        // Without a drive's chains, the restore could choose older states.
-        let end = clock.now() + OPENING_MAX;
-        while clock.now() < end && nodes.iter().any(|node| node.is_opening()) {
-            clock.sleep(RETRY).await;
-        }
-        loop {
-            let engines = Vec::from_iter(nodes.iter().flat_map(|node| node.engines()));
-            let folders = engines.iter().filter_map(|engine| engine.backup_folder());
-            let has_others = || {
-                let is_new = |new: Arc<Engine>| engines.iter().all(|old| old.id() != new.id());
-                nodes.iter().flat_map(|node| node.engines()).any(is_new)
-            };
-            match backup::load(&service, folders.collect(), &has_others).await {
-                Ok(()) => return,
-                Err(backup::BackupError::Service(_)) => {}
-                Err(error) => {
-                    let error = format!("{:#}", anyhow::Error::from(error));
-                    if error != logged {
-                        tracing::error!(error, "failed to load restored partitions; will retry");
-                    }
-                    logged = error;
-                }
-            }
-            drop(engines);
-            clock.sleep(RETRY).await;
-        }
-    }))
-}
-
-/// The task of [`start_loader`], which ends when this is dropped.
-pub struct Loader(tokio::task::JoinHandle<()>);
-
-impl Drop for Loader {
-    fn drop(&mut self) {
-        self.0.abort();
-    }
 }

@@ -98,7 +98,12 @@ impl Inventory {
         let asks = shards.map(|shard| self.page(place(shard), after, BLOBS));
         let pages = join_all(asks).await;
         let silent = pages.iter().filter(|page| page.is_none()).count();
-        let (held, end) = merged(pages.into_iter().flatten());
+        let witnesses = (pages.len() - silent).min(2);
+        let (mut held, end) = merged(pages.into_iter().flatten());
+        for blob in held.values_mut() {
+            // A single shard may have been left behind by a move, and have missed the delete.
+            blob.is_committed &= blob.shards >= witnesses;
+        }
         let blobs = self.unnamed(volume, held).await?;
         let next = match end {
             Some(end) => (volume.get(), Some(end.to_string())),
@@ -119,10 +124,10 @@ impl Inventory {
         held: BTreeMap<BlobId, StoredBlob>,
     ) -> MetadataResult<Vec<NewerBlob>> {
         let look = |(blob, held): (BlobId, StoredBlob)| {
-            let owner = held.owner?;
+            let owner = held.owner.clone()?;
             Some(async move {
                 let named = self.metadata.blob(&owner.at, blob).await?;
-                Ok(named.is_none().then_some((blob, owner, held.stored)))
+                Ok(named.is_none().then_some((blob, owner, held)))
             })
         };
         let looks: Vec<_> = held.into_iter().filter_map(look).collect();
@@ -142,13 +147,19 @@ impl Inventory {
         let newer = unnamed
             .into_iter()
             .filter(|(blob, ..)| !dead.contains(blob));
-        let show = |(blob, owner, stored): (BlobId, Owner, u64)| NewerBlob {
+        let show = |(blob, owner, held): (BlobId, Owner, StoredBlob)| NewerBlob {
+            partition: self
+                .view
+                .partition_of(owner.at.row_prefix().as_bytes())
+                .map(|one| one.id)
+                .unwrap_or_default(),
             bucket: self.bucket(owner.at.bucket),
             key: owner.at.key,
             part: owner.upload.is_some(),
             blob: blob.to_string(),
             volume: volume.get(),
-            stored,
+            stored: held.stored,
+            committed: held.is_committed,
         };
         Ok(newer.map(show).collect())
     }
@@ -277,6 +288,8 @@ impl Inventory {
 struct StoredBlob {
     owner: Option<Owner>,
     stored: u64,
+    shards: usize,
+    is_committed: bool,
 }
 
 /// Merges the pages of several shards up to the last blob that all of them cover. Also returns that
@@ -295,6 +308,8 @@ fn merged(
     for held in reported.filter(|held| end.is_none_or(|end| held.blob <= end)) {
         let one = all.entry(held.blob).or_default();
         one.stored += held.fragments().map(|(_, len)| u64::from(len)).sum::<u64>();
+        one.shards += 1;
+        one.is_committed |= held.committed;
         one.owner = one.owner.take().or(held.owner);
     }
     (all, end)

@@ -13,14 +13,17 @@
 pub mod catalog;
 mod changes;
 pub mod check;
+mod explain;
 pub mod extents;
 pub mod holders;
 pub mod inventory;
 mod journal;
+mod loader;
 pub mod metrics;
 pub mod mirror;
 pub mod model;
-pub mod newest;
+pub mod offline;
+pub mod online;
 pub mod progress;
 pub mod reports;
 mod scheduler;
@@ -29,6 +32,7 @@ pub mod undo;
 pub mod versions;
 mod writer;
 
-pub use self::changes::{Loader, start_loader};
+pub use self::explain::key_name;
+pub use self::loader::{Loader, Replica};
 pub use self::scheduler::{Replicas, Scheduler};
-pub use self::services::{Connector, Services};
+pub use self::services::{Connector, Peers, Services};

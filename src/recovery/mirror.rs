@@ -1,25 +1,33 @@
 //! Copies the saved metadata changes of an enclosure to the backup tier (PROTOCOLS 9).
 //!
 //! A file becomes the objects `metadata/CLUSTER/DRIVE/FILE/0`, `1` and so on. Files only grow, so
-//! each upload adds the next piece.
+//! each upload adds the next piece. Sealed files are in a folder that names their key, so a new key
+//! uploads them again before the others go.
+
+mod sealing;
+mod verify;
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::fs::File;
 use std::os::unix::fs::FileExt as _;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use enfilade_core::api::document::{DocumentEdit, DocumentKey, Documents};
 use enfilade_core::api::root::RootView;
 use enfilade_core::backup::changes::FOLDER;
+use enfilade_core::backup::file::piece_context;
 use enfilade_core::env;
+use enfilade_crypto::DataKey;
 use enfilade_gateway::remotes::{self, LATER_STATE, Progress, Remote};
 use enfilade_placement::{DriveId, PartitionId};
 use enfilade_remote::TierStore;
 use futures::TryStreamExt as _;
 
+pub use self::sealing::is_unrecoverable;
+use self::sealing::{plain_name, stored_name};
 use crate::Services;
 
 /// The document that names the tier.
@@ -39,13 +47,18 @@ pub fn tier(documents: &Documents) -> Option<String> {
     String::from_utf8(document.body.to_vec()).ok()
 }
 
-/// The edit that sets [`tier`].
-pub fn set_tier(name: Option<&str>) -> DocumentEdit {
+/// The edits that set [`tier`]. At level 4, a new tier is sealed from the start.
+pub fn set_tier(view: &RootView, documents: &Documents, name: Option<&str>) -> Vec<DocumentEdit> {
     let key = DocumentKey::cluster(KIND, "");
-    match name {
-        Some(name) => DocumentEdit::put(key, name.to_owned()),
-        None => DocumentEdit::delete(key),
-    }
+    let Some(name) = name else {
+        return vec![DocumentEdit::delete(key)];
+    };
+    let is_new = tier(documents).as_deref() != Some(name);
+    let sealed = sealing::from_now_on(view).filter(|_| is_new);
+    [DocumentEdit::put(key, name.to_owned())]
+        .into_iter()
+        .chain(sealed)
+        .collect()
 }
 
 /// The chains of a drive.
@@ -107,7 +120,10 @@ type Uploaded = BTreeMap<String, Pieces>;
 #[derive(Default)]
 pub struct Mirror {
     tier: Option<(Remote, TierStore)>,
+    /// The key that seals the pieces.
+    key: Option<DataKey>,
     drives: BTreeMap<DriveId, Uploaded>,
+    verifier: verify::Verifier,
     /// When the objects of each drive were listed.
     listed: BTreeMap<DriveId, Duration>,
     /// Since when each drive has been out of service.
@@ -146,6 +162,7 @@ impl Mirror {
             *self = Self::default();
             self.tier = Some((remote, store));
         }
+        self.key = sealing::key(services, view, &documents)?;
         Ok(true)
     }
 
@@ -176,6 +193,7 @@ impl Mirror {
             }
         }
         *at = now;
+        self.verifier.allow();
         Ok(())
     }
 
@@ -200,6 +218,7 @@ impl Mirror {
             remote.name
         );
         let prefix = |drive| prefix(view, drive);
+        let key = self.key.as_ref();
         let mut is_done = true;
         for source in &sources {
             let prefix = prefix(source.drive);
@@ -208,15 +227,23 @@ impl Mirror {
                 Entry::Occupied(known) => known.into_mut(),
             };
             for (name, length) in source.files.iter().filter(|(_, length)| **length > 0) {
-                let (object, path) = (format!("{prefix}/{name}"), source.folder.join(name));
-                let sent = uploaded.entry(name.clone()).or_default();
-                is_done &= send(store, &object, (path, *length), sent).await?;
+                let path = source.folder.join(name);
+                let name = stored_name(key, name);
+                let object = format!("{prefix}/{name}");
+                let sent = uploaded.entry(name).or_default();
+                self.verifier
+                    .check((store, key), (&object, &path), sent)
+                    .await?;
+                is_done &= send((store, key), &object, (path, *length), sent).await?;
             }
         }
+        self.verifier.end_round();
         for source in sources.iter().filter(|_| is_done) {
             let uploaded = self.drives.entry(source.drive).or_default();
             for (name, pieces) in uploaded.clone() {
-                if !source.files.contains_key(&name) {
+                let plain = plain_name(&name);
+                let is_replaced = |length: &u64| *length > 0 && stored_name(key, plain) != name;
+                if source.files.get(plain).is_none_or(is_replaced) {
                     pieces
                         .delete(store, &format!("{}/{name}", prefix(source.drive)))
                         .await?;
@@ -269,7 +296,7 @@ async fn are_replaced(store: &TierStore, view: &RootView, files: &Uploaded) -> R
     let chain =
         |group: PartitionId| format!("{FOLDER}/{}/{}/", view.incarnation.get(), group.get());
     let mut chains = Vec::from_iter(view.groups().map(chain));
-    chains.retain(|chain| files.keys().any(|name| name.starts_with(chain)));
+    chains.retain(|chain| files.keys().any(|name| plain_name(name).starts_with(chain)));
     let drives = view.topology.drives.values();
     for drive in drives.filter(|drive| drive.state.is_served()) {
         if chains.is_empty() {
@@ -278,7 +305,9 @@ async fn are_replaced(store: &TierStore, view: &RootView, files: &Uploaded) -> R
         let others = list(store, &prefix(view, drive.id)).await?;
         chains.retain(|chain| {
             let base = format!("{chain}base-");
-            !others.keys().any(|name| name.starts_with(&base))
+            !others
+                .keys()
+                .any(|name| plain_name(name).starts_with(&base))
         });
     }
     Ok(chains.is_empty())
@@ -299,16 +328,22 @@ async fn list(store: &TierStore, prefix: &str) -> Result<Uploaded> {
             && let Ok(number) = number.parse()
         {
             let lengths: &mut BTreeMap<u64, u64> = files.entry(file.to_owned()).or_default();
-            lengths.insert(number, object.len);
+            lengths.insert(number, sealing::plain_len(file, object.len));
         }
     }
     let pieces = |(file, lengths)| (file, Pieces::of(lengths));
     Ok(files.into_iter().map(pieces).collect())
 }
 
+fn read_at(path: &Path, at: u64, bytes: u64) -> std::io::Result<Vec<u8>> {
+    let mut piece = vec![0; usize::try_from(bytes).unwrap_or_default()];
+    File::open(path)?.read_exact_at(&mut piece, at)?;
+    Ok(piece)
+}
+
 /// Uploads the next pieces of a file. Returns whether that was all.
 async fn send(
-    store: &TierStore,
+    (store, key): (&TierStore, Option<&DataKey>),
     object: &str,
     (path, length): (PathBuf, u64),
     sent: &mut Pieces,
@@ -327,20 +362,21 @@ async fn send(
         if bytes == 0 {
             break;
         }
+        let name = format!("{object}/{}", sent.count);
+        let key = key.map(|key| (key.clone(), piece_context(Path::new(&name))));
         let read = move || {
-            let mut piece = vec![0; usize::try_from(bytes).unwrap_or_default()];
-            File::open(path)?
-                .read_exact_at(&mut piece, at)
-                .map(|()| piece)
+            let piece = read_at(&path, at, bytes)?;
+            Ok::<_, std::io::Error>(match key {
+                Some((key, context)) => key.seal(&context, &piece),
+                None => piece,
+            })
         };
         let piece = match env::spawn_blocking(read).await? {
             // A newer base has replaced it.
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(false),
             piece => piece.with_context(|| format!("cannot read the file of {object}"))?,
         };
-        store
-            .put(&format!("{object}/{}", sent.count), vec![piece.into()])
-            .await?;
+        store.put(&name, vec![piece.into()]).await?;
         (sent.count, sent.bytes) = (sent.count + 1, at + bytes);
     }
     Ok(sent.bytes == length)
@@ -363,7 +399,7 @@ mod tests {
         let (object, mut sent) = (format!("{prefix}/log-1"), Pieces::default());
         let upload = async |length, sent: &mut Pieces| {
             assert!(
-                send(&store, &object, (file.clone(), length), sent)
+                send((&store, None), &object, (file.clone(), length), sent)
                     .await
                     .unwrap()
             );

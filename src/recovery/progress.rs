@@ -35,7 +35,8 @@ pub struct Progress {
     pub undo_seconds: u64,
 }
 
-/// The progress of a replica in a [`crate::reports::Report`]. It holds ages, so that clocks need not agree.
+/// The progress of a replica in a [`crate::reports::Report`]. It holds ages, so that clocks
+/// need not agree.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Changes {
     /// The age of the state to which all its groups can be restored.

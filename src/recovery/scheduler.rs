@@ -307,8 +307,10 @@ impl Worker {
                 let superseded = self
                     .superseded(older)
                     .filter(|one| !retention.protects(one));
-                let is_superseded = |one: &&Backup| superseded.is_some_and(|it| it.name() == one.name());
-                let removed = (older.iter().filter(is_superseded)).try_for_each(|one| catalog::discard(&one.folder));
+                let is_superseded =
+                    |one: &&Backup| superseded.is_some_and(|it| it.name() == one.name());
+                let removed = (older.iter().filter(is_superseded))
+                    .try_for_each(|one| catalog::discard(&one.folder));
                 if let Err(error) =
                     removed.and_then(|()| catalog::rotate(&folders, &new, retention))
                 {
@@ -348,7 +350,10 @@ fn lacking<'a>(stores: &'a [Store], backups: &[Backup], view: &RootView) -> Vec<
     };
     let held = Vec::from_iter(backups.iter().filter(|one| one.name() == newest.name()));
     let mut others = by_merit(stores, view);
-    others.retain(|store| held.iter().all(|one| !one.folder.starts_with(&store.folder)));
+    others.retain(|store| {
+        held.iter()
+            .all(|one| !one.folder.starts_with(&store.folder))
+    });
     others.truncate(copies(view, chosen(view).len()).saturating_sub(held.len()));
     others
 }

@@ -4,15 +4,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
+use async_trait::async_trait;
 use enfilade_core::api::MetadataClient;
 use enfilade_core::api::document::{DocumentEdit, Documents};
 use enfilade_core::api::root::RootView;
 use enfilade_core::client::documents::DocumentCache;
 use enfilade_core::env::Env;
-use enfilade_crypto::Keyring;
+use enfilade_crypto::{KeyId, Keyring};
+use enfilade_placement::Enclosure;
 use enfilade_storage_node::api::Nodes;
+use parking_lot::Mutex;
 
 use crate::inventory::Inventory;
+use crate::online::Holdings;
 
 /// The clients of a process that has started.
 #[derive(Clone)]
@@ -22,6 +26,20 @@ pub struct Services {
     /// `None` until the process has a cluster view.
     pub nodes: Option<Arc<dyn Nodes>>,
     pub keyring: Keyring,
+    /// The newest master key that has a copy outside the cluster.
+    pub exported_key: Option<KeyId>,
+    /// The enclosures that this process serves.
+    pub enclosures: Vec<u32>,
+    /// Its sources for the restore that is under way, once it has read them.
+    pub holdings: Arc<Mutex<Option<Holdings>>>,
+    pub peers: Arc<dyn Peers>,
+}
+
+/// Reaches the processes of other enclosures.
+#[async_trait]
+pub trait Peers: Send + Sync {
+    /// Their [`Services::holdings`].
+    async fn holdings(&self, enclosure: &Enclosure) -> Result<Option<Holdings>>;
 }
 
 /// Returns the clients of this process; `None` while it starts.

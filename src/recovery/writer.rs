@@ -130,7 +130,10 @@ impl Store {
         let copy = || {
             self.reserve(original.bytes())?;
             catalog::remove(&partial)?;
-            DirBuilder::new().recursive(true).mode(0o700).create(&partial)?;
+            DirBuilder::new()
+                .recursive(true)
+                .mode(0o700)
+                .create(&partial)?;
             for file in fs::read_dir(&original.folder)? {
                 if stop.is_cancelled() {
                     return Ok(());

@@ -119,7 +119,7 @@ impl Identity {
             peers > 0,
             "cannot start the metadata service: its folder {} is gone or empty, and `metadata` in \
              the configuration lists no other replica to rebuild it from. Mount its device, list \
-             the other replicas, or restore a backup with `enfilade meta restore`",
+             the other replicas, or restore with `enfilade meta restore --latest`",
             folder.display()
         );
         tracing::warn!(folder = %folder.display(), "the metadata folder is gone or empty; it is \

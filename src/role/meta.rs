@@ -73,6 +73,14 @@ impl Meta {
         Ok(Self { service, server })
     }
 
+    pub(crate) fn for_restore(&self) -> enfilade_recovery::Replica {
+        enfilade_recovery::Replica {
+            service: self.service().clone(),
+            folder: self.service().folder().to_owned(),
+        }
+    }
+
+    /// The service.
     pub(crate) fn service(&self) -> &MetadataService {
         &self.service
     }
@@ -141,7 +149,7 @@ impl routes::Bootstrapper for Bootstrapper {
         ensure!(
             !self.member || holds_root(&self.service).await,
             "cannot create the cluster: it exists already, and this node has lost its metadata. \
-             Start the other replicas, or restore a backup with `enfilade meta restore`"
+             Start the other replicas, or restore with `enfilade meta restore --latest`"
         );
         let profile: Profile = birth.profile.parse()?;
         let members: BTreeMap<EnclosureId, String> = birth

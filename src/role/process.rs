@@ -34,7 +34,7 @@ use crate::role::gateway::{self, KeyService, S3Server};
 use crate::role::identity::Identity;
 use crate::role::incarnation;
 use crate::role::meta::{self, Bootstrapper, Meta};
-use enfilade_recovery::Scheduler;
+use enfilade_recovery::{Loader, Scheduler};
 
 use claim::{Claim, Decision};
 use enfilade_admin::NoEnclosures;
@@ -212,7 +212,7 @@ struct Process {
     peers: Arc<Peers>,
     node: Option<Node>,
     backups: Option<Scheduler>,
-    loader: Option<enfilade_recovery::Loader>,
+    loader: Option<Loader>,
     shard_socket: Option<Listener>,
     s3_socket: Option<Listener>,
     s3: Option<S3Server>,
@@ -327,8 +327,8 @@ impl Process {
             self.workers.push(self.admin.follow_transport(Some(id)));
             self.start_node(id, drives).await?;
             let nodes = Vec::from_iter(self.node.as_ref().map(|node| Arc::clone(node.service())));
-            self.loader = (self.meta.as_ref())
-                .map(|meta| enfilade_recovery::start_loader(meta.service(), nodes));
+            let replica = self.meta.as_ref().map(Meta::for_restore);
+            self.loader = Some(Loader::start(self.admin.connector(), id, replica, nodes));
         } else {
             self.workers.push(self.admin.follow_transport(None));
         }

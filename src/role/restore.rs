@@ -1,17 +1,14 @@
 //! `enfilade meta restore`: offline restore of a cluster's metadata from a backup (PROTOCOLS 9).
 
-mod stubs;
-
 use std::path::Path;
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
 use anyhow::{Context as _, Result, bail, ensure};
+use enfilade_admin::keyring;
 use enfilade_cli::commands::say;
 use enfilade_cli::metadata::recovery::RestoreStep;
-use enfilade_cluster::backup::{self, Restored, SavedRoot, Target};
-use enfilade_core::backup::MANIFEST;
-use enfilade_core::backup::changes::Chain;
+use enfilade_cluster::backup::{Restored, Target};
 use enfilade_core::client::remote;
 use enfilade_core::env::Env;
 use enfilade_host::files;
@@ -19,8 +16,10 @@ use enfilade_host::layout::DATA_DEFAULT;
 use enfilade_host::lock::FolderLock;
 use enfilade_host::plural::counted;
 use enfilade_host::settings::NodeConfig;
-use enfilade_placement::{ClusterId, EnclosureId, Incarnation};
+use enfilade_placement::{ClusterId, Incarnation};
 use enfilade_recovery::catalog;
+use enfilade_recovery::model::recovery::{Completeness, Verdict};
+use enfilade_recovery::offline::{Restore, Saved, Site};
 
 use crate::deploy::owner::Owner;
 use crate::role::identity::Identity;
@@ -39,7 +38,7 @@ pub(crate) struct RestoreArgs {
     /// Directory of the backup; optional with --latest.
     #[arg(required_unless_present = "latest")]
     pub(crate) folder: Option<PathBuf>,
-    /// Rolls forward to the last saved change: those on the drives, or those that FOLDER holds on
+    /// Rolls forward to the last saved change: that of any store, drive or backup, or of FOLDER on
     /// the nodes. The nodes load the partitions when they start.
     #[arg(long)]
     pub(crate) latest: bool,
@@ -60,8 +59,14 @@ pub(crate) struct RestoreArgs {
     pub(crate) replace: Option<ClusterId>,
     /// Restores a state that is not the newest although NAS volumes may have no other copy of newer
     /// files.
+    #[arg(long, alias = "allow-lost-stubs")]
+    pub(crate) allow_lost_writes: bool,
+    /// File of `keyring export` that opens a sealed backup tier, if the keyring is lost too.
+    #[arg(long, value_name = "FILE")]
+    pub(crate) keys: Option<PathBuf>,
+    /// Only prints the verdict on this node's sources, and exits with 1 if it is incomplete.
     #[arg(long)]
-    pub(crate) allow_lost_stubs: bool,
+    pub(crate) dry_run: bool,
     /// Prints JSON.
     #[arg(long)]
     pub(crate) json: bool,
@@ -72,24 +77,24 @@ fn utc_time(text: &str) -> Result<SystemTime, String> {
     humantime::parse_rfc3339_weak(text).map_err(hint)
 }
 
-/// What a restore starts from.
-#[derive(Debug, Clone, Copy)]
-pub(crate) enum Saved<'a> {
-    /// A full backup, all of which goes to this node.
-    Full(&'a Path),
-    /// A full backup whose partitions the nodes load.
-    Spread(&'a Path),
-    /// The changes in a folder, or else on the drives, up to a Unix time in milliseconds.
-    Changes(Option<&'a Path>, u64),
-}
-
-/// The losses that the operator has accepted.
+/// The flags that apply wherever a restore runs.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Consent {
+pub(crate) struct Options<'a> {
     /// The cluster whose existing metadata may be replaced.
     pub(crate) replace: Option<ClusterId>,
     /// Whether NAS volumes may lose the versions of their stubs.
-    pub(crate) lost_stubs: bool,
+    pub(crate) accepts_loss: bool,
+    /// An exported keyring.
+    pub(crate) keys: Option<&'a Path>,
+    pub(crate) dry_run: bool,
+}
+
+/// The result of the command.
+#[derive(Debug)]
+pub(crate) enum Outcome {
+    /// The new metadata, and the Unix time of its root state in milliseconds.
+    Restored(Restored, u64),
+    DryRun(Verdict),
 }
 
 /// Restores an embedded cluster, or the cluster of a node's configuration.
@@ -107,18 +112,20 @@ pub(crate) async fn run(args: &RestoreArgs) -> Result<()> {
     let from = match args.folder.as_deref() {
         Some(folder) if args.spread => Saved::Spread(folder),
         Some(folder) if !args.latest => Saved::Full(folder),
-        folder => Saved::Changes(folder, until_ms.transpose()?.unwrap_or(u64::MAX)),
+        folder => Saved::Changes(folder, until_ms.transpose()?),
     };
-    let consent = Consent {
+    let options = Options {
         replace: args.replace,
-        lost_stubs: args.allow_lost_stubs,
+        accepts_loss: args.allow_lost_writes,
+        keys: args.keys.as_deref(),
+        dry_run: args.dry_run,
     };
-    let ((made, saved_ms), next) = match &args.config {
+    let (outcome, next) = match &args.config {
         Some(config) => {
             let config = NodeConfig::load(config)?;
             let owner = Owner::of(&config);
             let drives = catalog::drive_folders(&config);
-            let made = node((from, &drives), &config, consent).await;
+            let made = node((from, &drives), &config, options).await;
             // A restore that fails may have written files too.
             let handed = owner.map_or(Ok(()), |owner| hand_over(&owner, &config));
             let made = made?;
@@ -128,11 +135,31 @@ pub(crate) async fn run(args: &RestoreArgs) -> Result<()> {
             (made, next)
         }
         None => {
-            let made = up::restore::restore(from, &args.data, consent)?;
+            let made = up::restore::restore(from, &args.data, options)?;
             (made, "start it with `enfilade up`")
         }
     };
-    if args.json {
+    match outcome {
+        Outcome::Restored(made, saved_ms) => print_restored((made, saved_ms), next, args.json),
+        Outcome::DryRun(verdict) => print_verdict(&verdict, args.json),
+    }
+}
+
+fn print_verdict(verdict: &Verdict, json: bool) -> Result<()> {
+    say(&match json {
+        true => format!("{}\n", serde_json::to_string_pretty(verdict)?),
+        false => format!(
+            "verdict on the sources of this node: {verdict}nothing was changed; `enfilade meta \
+             restore finish` also asks the other nodes, and compares the blobs on the drives\n"
+        ),
+    })?;
+    let is_incomplete = verdict.state == Completeness::Incomplete;
+    ensure!(!is_incomplete, "the restore would be incomplete");
+    Ok(())
+}
+
+fn print_restored((made, saved_ms): (Restored, u64), next: &str, json: bool) -> Result<()> {
+    if json {
         let made = serde_json::json!({
             "cluster": made.cluster.to_string(),
             "incarnation": made.incarnation.get(),
@@ -144,6 +171,9 @@ pub(crate) async fn run(args: &RestoreArgs) -> Result<()> {
     }
     let time = SystemTime::UNIX_EPOCH + Duration::from_millis(saved_ms);
     let contents = match made.partitions {
+        0 if saved_ms == 0 => {
+            "with a surviving root state; its nodes will load the partitions".to_owned()
+        }
         0 => format!(
             "with the root state of {}; its nodes will load the partitions",
             humantime::format_rfc3339_seconds(time)
@@ -171,10 +201,10 @@ fn hand_over(owner: &Owner, config: &NodeConfig) -> Result<()> {
 
 /// Restores onto the node that `config` describes.
 pub(crate) async fn node(
-    from: (Saved<'_>, &[PathBuf]),
+    (from, drives): (Saved<'_>, &[PathBuf]),
     config: &NodeConfig,
-    consent: Consent,
-) -> Result<(Restored, u64)> {
+    options: Options<'_>,
+) -> Result<Outcome> {
     let token = config.read_token()?;
     let settings = config.meta.as_ref();
     let settings =
@@ -196,10 +226,32 @@ pub(crate) async fn node(
         );
     }
     let used = incarnation::is_used(&settings.folder).then_some(settings.folder.as_path());
-    check_replace(token.cluster, used, consent.replace)?;
+    check_replace(
+        token.cluster,
+        used.filter(|_| !options.dry_run),
+        options.replace,
+    )?;
     let [_, address, _] = config.addresses()?;
-    let place = (settings.folder.as_path(), id, address);
-    let (made, saved_ms) = make(from, (token.cluster, identity.incarnation), place, consent)?;
+    let site = Site {
+        cluster: token.cluster,
+        enclosure: id,
+        drives: drives.to_vec(),
+        metadata: vec![settings.folder.clone()],
+        keys: keyring::file::for_restore(
+            std::slice::from_ref(&config.folder),
+            token.cluster,
+            (options.keys, !options.dry_run),
+        )?,
+    };
+    let outcome = make(
+        (from, &site),
+        identity.incarnation,
+        (&settings.folder, address),
+        options,
+    )?;
+    let Outcome::Restored(made, _) = &outcome else {
+        return Ok(outcome);
+    };
     let new = Identity {
         incarnation: made.incarnation,
         meta: true,
@@ -207,7 +259,7 @@ pub(crate) async fn node(
     };
     new.write(&config.folder)?;
     incarnation::begin(&settings.folder, made.incarnation)?;
-    Ok((made, saved_ms))
+    Ok(outcome)
 }
 
 /// Checks that `--replace` names this cluster if the restore would replace existing metadata.
@@ -236,80 +288,22 @@ pub(crate) fn check_replace(
     Ok(())
 }
 
-/// The folder that `--latest` takes for the chains in `folder`, if it has any.
-fn folder_of_changes(folder: &Path) -> Option<&Path> {
-    let is_within = |chain: &Chain| chain.folder.starts_with(folder);
-    let mut above = folder.ancestors().take(4);
-    above.find(|above| Chain::find(above, 0).iter().any(is_within))
-}
-
-/// Refuses a folder of saved changes in the place of a full backup.
-fn check_kind(from: Saved<'_>) -> Result<()> {
-    if let Saved::Full(folder) | Saved::Spread(folder) = from
-        && !folder.join(MANIFEST).exists()
-        && let Some(above) = folder_of_changes(folder)
-    {
-        bail!(
-            "cannot restore from {}: it holds saved changes, not a full backup; restore them with \
-             --latest {}",
-            folder.display(),
-            above.display()
-        );
-    }
-    Ok(())
-}
-
 /// Builds the metadata of a new incarnation, with a single replica, in its staging folder. The
 /// incarnation is the Unix time in seconds, so that separate restores do not collide, and exceeds
-/// every known one. Also returns the Unix time of the restored state, in milliseconds.
+/// every known one. A dry run only uses that folder for temporary stores.
 ///
 /// # Errors
 /// When the backup is corrupt, belongs to another cluster or is too old for a NAS volume. The
 /// staging folder is removed.
 pub(crate) fn make(
-    (from, drives): (Saved<'_>, &[PathBuf]),
-    (cluster, known): (ClusterId, Incarnation),
-    (meta, enclosure, address): (&Path, EnclosureId, String),
-    consent: Consent,
-) -> Result<(Restored, u64)> {
-    check_kind(from)?;
-    let (folder, root) = match from {
-        Saved::Full(folder) => (folder, None),
-        Saved::Spread(folder) => (folder, Some(SavedRoot::of_backup(folder)?)),
-        Saved::Changes(folder, until_ms) => {
-            if let Some(folder) = folder {
-                let listed = std::fs::read_dir(folder);
-                listed.with_context(|| format!("cannot read {}", folder.display()))?;
-            }
-            let when = if until_ms == u64::MAX {
-                ""
-            } else {
-                " from before --until, which may be too early"
-            };
-            let root = catalog::newest_changes(cluster, (folder, drives), until_ms)?;
-            let folder = folder.unwrap_or(Path::new("the drives"));
-            let root = root.with_context(|| {
-                format!(
-                    "cannot restore from {}: found no saved changes of the root group of cluster \
-                     {cluster}{when}; use a node on which `enfilade meta list` shows \
-                     some, or restore a full backup without --latest",
-                    folder.display()
-                )
-            })?;
-            (folder, Some(root))
-        }
-    };
-    let source = match &root {
-        Some(root) => root.clone(),
-        None => SavedRoot::of_manifest(folder, backup::manifest(folder)?)?,
-    };
-    let (found, saved, saved_ms) = (source.cluster, source.incarnation, source.saved_ms);
-    ensure!(
-        found == cluster,
-        "{} is a backup of cluster {found}, but this is cluster {cluster}",
-        folder.display()
-    );
-    if matches!(from, Saved::Changes(_, u64::MAX)) && saved < known {
+    (from, site): (Saved<'_>, &Site),
+    known: Incarnation,
+    (meta, address): (&Path, String),
+    options: Options<'_>,
+) -> Result<Outcome> {
+    let restore = Restore::prepare(from, site)?;
+    let saved = restore.incarnation();
+    if matches!(from, Saved::Changes(_, None)) && saved < known {
         eprintln!(
             "warning: incarnation {known} has no intact changes here, so those of incarnation \
              {saved} are restored; if the last restore was finished, any write since is lost, \
@@ -320,25 +314,24 @@ pub(crate) fn make(
     let now = Incarnation::new(u32::try_from(seconds).unwrap_or(0));
     let incarnation = now.max(known.max(saved).next());
     let staging = incarnation::staging(meta, incarnation);
+    let had_folder = meta.exists();
     files::make_folder(&staging)?;
     let target = Target {
         folder: staging.clone(),
-        enclosure,
+        enclosure: site.enclosure,
         address,
         incarnation,
     };
-    let checked = match consent.lost_stubs {
-        true => Ok(()),
-        false => stubs::check(from, &source, drives),
+    let outcome = match options.dry_run {
+        true => restore.dry_run(&staging).map(Outcome::DryRun),
+        false => (restore.write((&target, meta), options.accepts_loss))
+            .map(|(made, saved_ms)| Outcome::Restored(made, saved_ms)),
     };
-    let made = checked.and_then(|()| match &root {
-        Some(root) => Ok(root.restore(&target)?),
-        None => Ok(backup::restore(folder, &target)?),
-    });
-    made.map(|made| (made, saved_ms)).inspect_err(|_| {
+    if !matches!(outcome, Ok(Outcome::Restored(..))) {
         // Best effort: a leftover staging folder is harmless.
-        let _ = std::fs::remove_dir_all(&staging);
-    })
+        let _ = std::fs::remove_dir_all(if had_folder { &staging } else { meta });
+    }
+    outcome
 }
 
 #[cfg(test)]
@@ -367,12 +360,19 @@ mod tests {
         let meta = folder.path().join("meta");
         let chain = folder.path().join("changes/1/0");
         let error = |from| {
-            let place = (meta.as_path(), EnclosureId::new(1), String::new());
+            let site = Site {
+                cluster: ClusterId::new(1),
+                enclosure: enfilade_placement::EnclosureId::new(1),
+                drives: Vec::new(),
+                metadata: vec![meta.clone()],
+                keys: Vec::new(),
+            };
+            let place = (meta.as_path(), String::new());
             let made = make(
-                (from, &[]),
-                (ClusterId::new(1), Incarnation::new(1)),
+                (from, &site),
+                Incarnation::new(1),
                 place,
-                Consent::default(),
+                Options::default(),
             );
             made.unwrap_err().to_string()
         };

@@ -13,8 +13,8 @@ use enfilade_host::settings::audit::AuditFlags;
 use enfilade_host::settings::backup::BackupFlags;
 use enfilade_host::settings::kms::VaultFlags;
 use enfilade_host::settings::tls::TlsFlags;
-use enfilade_placement::Profile;
 use enfilade_placement::units::ByteSize;
+use enfilade_placement::{ClusterId, Profile};
 
 /// Flags of `up`.
 #[derive(Debug, Clone, Args)]
@@ -66,6 +66,10 @@ pub(crate) struct UpArgs {
     /// Runs each enclosure in its own process.
     #[arg(long)]
     pub(crate) processes: bool,
+    /// Gives a new cluster the id of one that is lost for good, so that `meta restore` accepts its
+    /// backups [default: a new id].
+    #[arg(long, value_name = "ID")]
+    pub(crate) cluster_id: Option<ClusterId>,
     /// Metadata space limit per process [default: the whole file system].
     #[arg(long, value_name = "SIZE")]
     pub(crate) meta_capacity: Option<ByteSize>,

@@ -121,9 +121,9 @@ impl OneProcess {
                 .values()
                 .map(|(node, _)| Arc::clone(node.service())),
         );
-        *self.loader.lock() = self
-            .service()
-            .map(|service| enfilade_recovery::start_loader(&service, nodes));
+        let replica = self.meta.lock().as_ref().map(Meta::for_restore);
+        let connector = startup.admin.connector();
+        *self.loader.lock() = Some(Loader::start(connector, META, replica, nodes));
         let fresh = !setup.description.born;
         setup.all_joined()?;
         let nodes: Arc<dyn Nodes> = Arc::new(self.local.clone());

@@ -59,35 +59,13 @@ pub(crate) struct PreparedFolder {
 /// device can leave partial files.
 pub(crate) async fn prepare(args: &UpArgs, env: &Env) -> Result<PreparedFolder> {
     let layout = Layout::new(&args.data);
-    let requested = TopologyFlags::from(args);
     let from_environment = RootCredentials::from_environment()?;
     let mut lock = None;
     if layout.lock().exists() {
         lock = Some(FolderLock::acquire(&layout.lock())?);
         refuse_survivors(&layout)?;
     }
-    let described = Description::read(&layout)?;
-    let kept = Token::from_file(&layout.token())?;
-    let (mut description, mut token) = match (described, kept) {
-        (Some(description), Some(token)) => {
-            description.check_flags(requested)?;
-            copies::refuse_shared(&layout, &description)?;
-            if token.cluster != description.cluster {
-                let file = layout.token().display().to_string();
-                bail!("the token in {file} belongs to another cluster; restore the original");
-            }
-            (description, token)
-        }
-        (Some(_), None) => bail!(
-            "the cluster token {} is missing; restore it from a copy",
-            layout.token().display()
-        ),
-        (None, kept) => {
-            refuse_foreign(&layout)?;
-            let token = kept.unwrap_or_else(|| Token::generate(env));
-            (Description::new(requested, token.cluster, env)?, token)
-        }
-    };
+    let (mut description, mut token) = identify(&layout, args, env)?;
     let in_file = RootCredentials::from_file(&layout.credentials())?;
     let s3 = bind("S3", args.s3).await?;
     let admin = bind("the admin API", args.admin).await?;
@@ -124,6 +102,41 @@ pub(crate) async fn prepare(args: &UpArgs, env: &Env) -> Result<PreparedFolder> 
         s3,
         admin,
     })
+}
+
+/// The cluster in a folder, if the flags fit it, or else a new one.
+fn identify(layout: &Layout, args: &UpArgs, env: &Env) -> Result<(Description, Token)> {
+    let requested = TopologyFlags::from(args);
+    let described = Description::read(layout)?;
+    let kept = Token::from_file(layout.token())?;
+    let (description, token) = match (described, kept) {
+        (Some(description), Some(token)) => {
+            description.check_flags(requested)?;
+            copies::refuse_shared(layout, &description)?;
+            if token.cluster != description.cluster {
+                let file = layout.token().display().to_string();
+                bail!("the token in {file} belongs to another cluster; restore the original");
+            }
+            (description, token)
+        }
+        (Some(_), None) => bail!(
+            "the cluster token {} is missing; restore it from a copy",
+            layout.token().display()
+        ),
+        (None, kept) => {
+            refuse_foreign(layout)?;
+            let mut token = kept.unwrap_or_else(|| Token::generate(env));
+            token.cluster = args.cluster_id.unwrap_or(token.cluster);
+            (Description::new(requested, token.cluster, env)?, token)
+        }
+    };
+    if let Some(id) = args.cluster_id.filter(|id| *id != token.cluster) {
+        bail!(
+            "cannot create cluster {id}: the folder holds cluster {}; choose another with --data",
+            token.cluster
+        );
+    }
+    Ok((description, token))
 }
 
 /// Divides the file system among the drives of a new cluster, unless their size was given.
@@ -218,6 +231,8 @@ mod tests {
         drop(second);
         let error = complaint(&["--data", data, "--drives", "9"]).await;
         assert!(error.contains("--drives 9 (it has 4)"), "{error}");
+        let error = complaint(&["--data", data, "--cluster-id", &"7".repeat(32)]).await;
+        assert!(error.contains(&description.cluster.to_string()), "{error}");
     }
 
     #[tokio::test(start_paused = true)]

@@ -4,14 +4,15 @@
 use std::path::Path;
 
 use anyhow::{Context as _, Result, ensure};
-use enfilade_cluster::backup::Restored;
+use enfilade_admin::keyring;
 use enfilade_host::files;
 use enfilade_host::layout::Layout;
 use enfilade_host::lock::{FolderLock, refuse_survivors};
 use enfilade_host::settings::NodeConfig;
+use enfilade_recovery::offline::{Saved, Site};
 
 use crate::role::identity::Identity;
-use crate::role::restore::{Consent, Saved};
+use crate::role::restore::{Options, Outcome};
 use crate::role::{incarnation, restore};
 use crate::up::copies;
 use crate::up::description::{Description, Member};
@@ -22,7 +23,7 @@ use crate::up::description::{Description, Member};
 /// # Errors
 /// When the cluster is running, metadata exists and `--replace` is absent, or the backup is corrupt
 /// or belongs to another cluster.
-pub(crate) fn restore(from: Saved<'_>, data: &Path, consent: Consent) -> Result<(Restored, u64)> {
+pub(crate) fn restore(from: Saved<'_>, data: &Path, options: Options<'_>) -> Result<Outcome> {
     let layout = Layout::new(data);
     ensure!(
         layout.description().exists(),
@@ -44,7 +45,8 @@ pub(crate) fn restore(from: Saved<'_>, data: &Path, consent: Consent) -> Result<
         .iter()
         .map(|member| layout.meta(member.id));
     let used = metas.find(|meta| incarnation::is_used(meta));
-    restore::check_replace(description.cluster, used.as_deref(), consent.replace)?;
+    let used = used.filter(|_| !options.dry_run);
+    restore::check_replace(description.cluster, used.as_deref(), options.replace)?;
     let is_present = |one: &&Member| !description.processes || layout.node_config(one.id).exists();
     let first = description.members.iter().find(is_present).context(
         "cannot restore: no enclosure has its node.toml; put the folder of an enclosure back",
@@ -58,19 +60,31 @@ pub(crate) fn restore(from: Saved<'_>, data: &Path, consent: Consent) -> Result<
         }
     };
     let meta = layout.meta(first.id);
-    let place = (meta.as_path(), first.id, address);
-    let from = (from, &description.drive_folders(&layout)[..]);
-    let (made, saved_ms) = restore::make(
-        from,
-        (description.cluster, description.incarnation),
-        place,
-        consent,
+    let cluster = description.cluster;
+    let ids = description.members.iter().map(|member| member.id);
+    let mut folders = Vec::from_iter(ids.clone().map(|id| layout.enclosure(id)));
+    folders.retain(|folder| folder.exists());
+    let site = Site {
+        cluster,
+        enclosure: first.id,
+        drives: description.drive_folders(&layout),
+        metadata: ids.map(|id| layout.meta(id)).collect(),
+        keys: keyring::file::for_restore(&folders, cluster, (options.keys, !options.dry_run))?,
+    };
+    let outcome = restore::make(
+        (from, &site),
+        description.incarnation,
+        (&meta, address),
+        options,
     )?;
+    let Outcome::Restored(made, _) = &outcome else {
+        return Ok(outcome);
+    };
     // This is the commit point: after a crash, the next start completes the remaining steps.
     description.incarnation = made.incarnation;
     description.write(&layout)?;
     apply_incarnation(&layout, &description)?;
-    Ok((made, saved_ms))
+    Ok(outcome)
 }
 
 /// Moves every enclosure to the description's incarnation. Idempotent, and safe to interrupt.
@@ -141,7 +155,7 @@ mod tests {
     fn a_folder_without_a_cluster_or_with_metadata_is_refused() {
         let folder = tempfile::tempdir().unwrap();
         let data = folder.path().join("data");
-        let error = restore(Saved::Full(folder.path()), &data, Consent::default())
+        let error = restore(Saved::Full(folder.path()), &data, Options::default())
             .unwrap_err()
             .to_string();
         assert!(error.contains("holds no cluster"), "{error}");
@@ -151,7 +165,7 @@ mod tests {
         cluster(&layout, false);
         let meta = layout.meta(EnclosureId::new(1));
         fs::create_dir_all(meta.join("db")).unwrap();
-        let error = restore(Saved::Full(folder.path()), &data, Consent::default())
+        let error = restore(Saved::Full(folder.path()), &data, Options::default())
             .unwrap_err()
             .to_string();
         assert!(error.contains("--replace"), "{error}");

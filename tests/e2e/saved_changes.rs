@@ -12,11 +12,11 @@ use crate::cluster::{Cluster, PASSWORD, USER, bytes, run};
 use crate::objects::{get, put};
 use crate::restore::until_told;
 
-const BUCKET: &str = "scale";
-const SMALL: [&str; 6] = ["--profile", "2+1", "--enclosures", "4", "--drives", "1"];
+pub(crate) const BUCKET: &str = "scale";
+pub(crate) const SMALL: [&str; 6] = ["--profile", "2+1", "--enclosures", "4", "--drives", "1"];
 
 /// Inline and erasure-coded objects, in turn.
-fn body(number: u64) -> Vec<u8> {
+pub(crate) fn body(number: u64) -> Vec<u8> {
     bytes(
         number,
         if number.is_multiple_of(2) {
@@ -45,16 +45,15 @@ async fn begin_restore(cluster: &Cluster, from: &[&str]) -> String {
 }
 
 /// Like [`begin_restore`], and makes the cluster writable.
-async fn restore(cluster: &mut Cluster, from: &[&str]) -> String {
-    let warnings = begin_restore(cluster, from).await;
+pub(crate) async fn restore(cluster: &mut Cluster, from: &[&str]) {
+    begin_restore(cluster, from).await;
     cluster.up().await;
     until_told(cluster).await;
     eventually(|| async { cluster.admin(&["meta", "restore", "finish"]).await.is_ok() }).await;
-    warnings
 }
 
 /// Waits until the status reports that all earlier changes are saved.
-async fn until_saved(cluster: &Cluster) {
+pub(crate) async fn until_saved(cluster: &Cluster) {
     let since = Instant::now();
     eventually(|| async {
         let waited = since.elapsed().as_secs();
@@ -94,10 +93,14 @@ async fn a_cluster_that_loses_all_replicas_under_load_is_restored_with_its_saved
             .contains(fallback)
     );
     assert!(
-        restore(&mut cluster, &["--latest"])
+        begin_restore(&cluster, &["--latest"])
             .await
             .contains(fallback)
     );
+    // The writes of the last seconds were not saved.
+    cluster.up().await;
+    until_told(&cluster).await;
+    eventually(|| cluster.admin(&["meta", "restore", "finish", "--allow-lost-writes"])).await;
     let client = cluster.client();
     for number in 0..40 {
         assert!(get(&client, BUCKET, &format!("{number:02}")).await == body(number));
@@ -146,7 +149,9 @@ async fn try_to_finish(cluster: &mut Cluster) -> Result<Value, String> {
     until_told(cluster).await;
     eventually(|| async {
         let finished = cluster.admin(&["meta", "restore", "finish"]).await;
-        finished.err().is_none_or(|error| error.contains("stubs"))
+        finished
+            .err()
+            .is_none_or(|error| error.contains("it is incomplete"))
     })
     .await;
     cluster
@@ -405,7 +410,7 @@ async fn a_cluster_with_a_nas_volume_goes_back_in_time_only_with_consent() {
         let error = String::from_utf8_lossy(&refused.stderr).into_owned();
         assert!(!refused.status.success(), "{from:?}");
         assert!(
-            error.contains(BUCKET) && error.contains("--allow-lost-stubs"),
+            error.contains(BUCKET) && error.contains("--allow-lost-writes"),
             "{error}"
         );
         error
@@ -422,7 +427,7 @@ async fn a_cluster_with_a_nas_volume_goes_back_in_time_only_with_consent() {
     cluster.kill_all().await;
     begin_restore(&cluster, &[after, "--allow-lost-stubs"]).await;
     let error = try_to_finish(&mut cluster).await.unwrap_err();
-    assert!(error.contains("--allow-lost-stubs"), "{error}");
+    assert!(error.contains("--allow-lost-writes"), "{error}");
     let finish = ["meta", "restore", "finish", "--allow-lost-stubs"];
     assert_eq!(cluster.admin(&finish).await.unwrap()["state"], "kept");
     cluster.kill_all().await;
@@ -436,7 +441,7 @@ async fn a_cluster_with_a_nas_volume_goes_back_in_time_only_with_consent() {
 }
 
 /// Whether the changes below a folder hold some text.
-fn holds(folder: &Path, text: &[u8]) -> bool {
+pub(crate) fn holds(folder: &Path, text: &[u8]) -> bool {
     let mut paths = std::fs::read_dir(folder).into_iter().flatten().flatten();
     paths.any(|entry| match std::fs::read(entry.path()) {
         Ok(bytes) => bytes.windows(text.len()).any(|window| window == text),
@@ -444,60 +449,11 @@ fn holds(folder: &Path, text: &[u8]) -> bool {
     })
 }
 
-/// The first piece of each file below a folder of a tier.
-fn first_pieces(path: &Path) -> Vec<PathBuf> {
+pub(crate) fn all_files(path: &Path) -> Vec<PathBuf> {
     match std::fs::read_dir(path) {
-        Ok(entries) => Vec::from_iter(entries.flatten().flat_map(|one| first_pieces(&one.path()))),
-        Err(_) => Vec::from_iter(path.ends_with("0").then(|| path.to_owned())),
+        Ok(entries) => Vec::from_iter(entries.flatten().flat_map(|one| all_files(&one.path()))),
+        Err(_) => vec![path.to_owned()],
     }
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_cluster_is_restored_from_its_backup_tier_which_gets_lost_pieces_again() {
-    let mut cluster = Cluster::start(&[&SMALL[..], &["--backup-interval", "10s"]].concat()).await;
-    let (client, tier) = (cluster.client(), cluster.data().with_file_name("tier"));
-    let (folder, set) = (
-        tier.to_str().unwrap(),
-        ["settings", "set", "--backup-tier", "vault"],
-    );
-    assert!(
-        cluster
-            .admin(&set)
-            .await
-            .unwrap_err()
-            .contains("not a tier")
-    );
-    std::fs::create_dir(&tier).unwrap();
-    cluster
-        .admin(&["tier", "add", "vault", folder])
-        .await
-        .unwrap();
-    assert_eq!(cluster.admin(&set).await.unwrap()["backup_tier"], "vault");
-    let refused = cluster
-        .admin(&["tier", "remove", "vault"])
-        .await
-        .unwrap_err();
-    assert!(refused.contains("backup tier"), "{refused}");
-    client.create_bucket().bucket(BUCKET).send().await.unwrap();
-    put(&client, BUCKET, "only-here", &body(1)).await;
-    until_saved(&cluster).await;
-    client
-        .create_bucket()
-        .bucket("last-change")
-        .send()
-        .await
-        .unwrap();
-    eventually(|| async { holds(&tier, b"only-here") && holds(&tier, b"last-change") }).await;
-    let lost = first_pieces(&tier.join("metadata"));
-    assert!(lost.len() >= 4, "{lost:?}");
-    for piece in &lost {
-        std::fs::remove_file(piece).unwrap();
-    }
-    eventually(|| async { lost.iter().all(|piece| piece.exists()) }).await;
-    cluster.stop().await;
-    restore(&mut cluster, &["--latest", folder]).await;
-    assert!(get(&cluster.client(), BUCKET, "only-here").await == body(1));
-    cluster.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -567,5 +523,97 @@ async fn a_restore_loads_the_changes_on_a_drive_that_is_served_late() {
         })
     })
     .await;
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn one_enclosure_keeps_its_history_on_m_plus_one_drives_and_saves_at_a_clean_stop() {
+    let mut cluster =
+        Cluster::start(&["--profile", "2+2", "--enclosures", "1", "--drives", "5"]).await;
+    let (client, data) = (cluster.client(), cluster.data());
+    client.create_bucket().bucket(BUCKET).send().await.unwrap();
+    until_saved(&cluster).await;
+    let saved = Vec::from_iter(
+        (0..5).map(|slot| data.join(format!("enclosures/1/drives/{slot}/meta-backups"))),
+    );
+    let has_backup = |folder: &&PathBuf| {
+        all_files(folder)
+            .iter()
+            .any(|file| file.ends_with("manifest"))
+    };
+    assert_eq!(saved.iter().filter(has_backup).count(), 3);
+    put(&client, BUCKET, "last-key", &body(0)).await;
+    cluster.stop().await;
+    let holders = Vec::from_iter(saved.iter().filter(|folder| holds(folder, b"last-key")));
+    assert_eq!(holders.len(), 3);
+    for folder in &holders[..2] {
+        std::fs::remove_dir_all(folder).unwrap();
+    }
+    lose_replicas(&data);
+    let dry_run = run(&[
+        "meta",
+        "restore",
+        "--data",
+        data.to_str().unwrap(),
+        "--latest",
+        "--dry-run",
+        "--json",
+    ])
+    .await;
+    let verdict: Value = serde_json::from_slice(&dry_run.stdout).unwrap();
+    assert_eq!(verdict["state"], "complete", "{verdict}");
+    assert!(!data.join("enclosures/1/meta").exists());
+    restore(&mut cluster, &["--latest"]).await;
+    assert!(get(&cluster.client(), BUCKET, "last-key").await == body(0));
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn writes_that_were_not_saved_come_from_a_surviving_store_or_need_consent() {
+    let mut cluster = Cluster::start(&SMALL).await;
+    let (client, data) = (cluster.client(), cluster.data());
+    client.create_bucket().bucket(BUCKET).send().await.unwrap();
+    until_saved(&cluster).await;
+    cluster.kill_all().await;
+    let changes = |id| data.join(format!("enclosures/{id}/drives/0/meta-backups/changes"));
+    let files = (1..=3).flat_map(|id| all_files(&changes(id)));
+    let before = Vec::from_iter(files.map(|file| (std::fs::read(&file).unwrap(), file)));
+    cluster.up().await;
+    put(&cluster.client(), BUCKET, "unsaved", &body(1)).await;
+    until_saved(&cluster).await;
+    let id = cluster.status().await["cluster"]
+        .as_str()
+        .unwrap()
+        .to_owned();
+    cluster.kill_all().await;
+    (1..=3).for_each(|id| std::fs::remove_dir_all(changes(id)).unwrap());
+    for (bytes, file) in before {
+        std::fs::create_dir_all(file.parent().unwrap()).unwrap();
+        std::fs::write(file, bytes).unwrap();
+    }
+    let order = [
+        "meta",
+        "restore",
+        "--data",
+        data.to_str().unwrap(),
+        "--latest",
+        "--replace",
+        &id,
+    ];
+    // The second restore finds the store that the first has set aside.
+    for _ in 0..2 {
+        assert!(run(&order).await.status.success());
+        cluster.up().await;
+        let status = async || cluster.admin(&["meta", "restore", "status"]).await.unwrap();
+        eventually(|| async { status().await["verdict"]["state"] == "complete" }).await;
+        assert!(get(&cluster.client(), BUCKET, "unsaved").await == body(1));
+        cluster.kill_all().await;
+    }
+    begin_restore(&cluster, &["--latest"]).await;
+    let error = try_to_finish(&mut cluster).await.unwrap_err();
+    assert!(
+        error.contains("all keys, 1 object or part after"),
+        "{error}"
+    );
     cluster.stop().await;
 }

@@ -10,7 +10,12 @@ mod load;
 mod record;
 mod replay;
 mod restore;
+mod stores;
+mod survey;
+#[doc(hidden)]
+pub mod verdict;
 mod write;
+pub(crate) mod writes;
 
 #[cfg(test)]
 pub(crate) mod tests;
@@ -18,9 +23,13 @@ pub(crate) mod tests;
 pub use enfilade_core::backup::{BackupError, GroupFile, Manifest, journal, manifest, verify};
 use enfilade_core::backup::{MANIFEST, file, path_of, read};
 #[doc(hidden)]
-pub use load::{SavedRoot, load};
+pub use load::{lacking, load, submit};
 pub(crate) use record::saved_ends;
 #[doc(hidden)]
 pub use record::{BasePolicy, ChainDrive, Recorder, Revisions, Round};
 pub use restore::{RestoreSummary, Restored, Target, restore};
+#[doc(hidden)]
+pub use stores::former_stores;
+#[doc(hidden)]
+pub use survey::{Basis, Places, Source as StateSource, Survey};
 pub use write::{Source, write};

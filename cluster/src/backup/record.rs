@@ -181,8 +181,9 @@ impl Recorder {
     ) -> BTreeMap<String, u64> {
         let (tails, mut files) = (self.tails.lock().clone(), BTreeMap::new());
         for chain in Chain::find(&drive.folder, 0) {
-            let is_continued =
-                |tail: &&Tail| tail.drive == drive.id && chain == self.chain(drive, chain.group);
+            let is_continued = |tail: &&Tail| {
+                tail.drive == drive.id && chain.folder == self.chain(drive, chain.group).folder
+            };
             let tail = tails
                 .get(&chain.group)
                 .and_then(|tails| tails.first())
@@ -231,8 +232,9 @@ impl Recorder {
             // A replica that is being replaced has no place, and the others save its group.
             Some((Arc::clone(group), group.place().ok()??))
         };
-        let (root, partitions): (Vec<_>, Vec<_>) =
-            groups.iter().partition(|group| group.id == PartitionId::ROOT);
+        let (root, partitions): (Vec<_>, Vec<_>) = groups
+            .iter()
+            .partition(|group| group.id == PartitionId::ROOT);
         let changed = Vec::from_iter(partitions.into_iter().filter_map(unsaved));
         // Read after the places, so that it knows all that they name.
         let revision = env::block_on(self.revision(round)).map_err(BackupError::Service)?;
@@ -256,7 +258,12 @@ impl Recorder {
                 revision,
                 saved_ms,
             };
-            let mut tails = self.tails.lock().get(&group.id).cloned().unwrap_or_default();
+            let mut tails = self
+                .tails
+                .lock()
+                .get(&group.id)
+                .cloned()
+                .unwrap_or_default();
             let result = match self.check_chains(drives, &group, &point.place) {
                 Ok(()) => self.save((&usable, copies), &group, &point, &mut tails),
                 Err(error) => {
@@ -303,7 +310,11 @@ impl Recorder {
     /// The current revision of the root state. The wait ends when the service stops.
     async fn revision(&self, round: Round) -> Result<u64, MetadataError> {
         let client = in_process::client(&self.service);
-        let timeout = if round.is_last { LAST_ROOT_TIMEOUT } else { ROOT_TIMEOUT };
+        let timeout = if round.is_last {
+            LAST_ROOT_TIMEOUT
+        } else {
+            ROOT_TIMEOUT
+        };
         let confirmed = tokio::select! {
             biased;
             _ = self.service.pause(timeout) => {

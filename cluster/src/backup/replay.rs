@@ -1,14 +1,16 @@
 //! Rebuilds the rows of a group from chains or from a full backup, in a scratch store
 //! (PROTOCOLS 9). Everything blocks.
 
+use std::cmp::Reverse;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use enfilade_core::api::loading::Offer;
 use enfilade_core::backup::changes::{Chain, Change, Kind, Point, Range};
 use enfilade_placement::{ClusterId, PartitionId};
 
 use super::restore::unfit;
+use super::verdict::LogPosition;
+use super::writes::is_write;
 use super::{BackupError, GroupFile, read};
 use crate::api::command::KeyReply;
 use crate::partition;
@@ -17,7 +19,7 @@ use crate::raft::memory::MemoryStore;
 use crate::raft::state_machine::replay_command;
 use crate::raft::store::StateStore;
 use crate::raft::types::Reply;
-use crate::rows::{Row, RowWrite, Table, Txn};
+use crate::rows::{Row, RowWrite, RowsError, Table, Txn};
 use crate::settings::StorageSettings;
 
 /// The commands that are committed together.
@@ -63,7 +65,7 @@ impl Scratch {
         (self.store.as_deref()).expect("the store is taken only by the drop")
     }
 
-    fn add(&self, table: u8, rows: Vec<Row>) -> Result<(), BackupError> {
+    pub(super) fn add(&self, table: u8, rows: Vec<Row>) -> Result<(), BackupError> {
         add(self.store(), table, rows).map_err(BackupError::io(&self.folder))
     }
 
@@ -73,7 +75,7 @@ impl Scratch {
     }
 
     /// Applies commands, up to the one that splits `child` off. Returns whether it has.
-    fn apply(
+    pub(super) fn apply(
         &self,
         group: PartitionId,
         commands: &mut Vec<Vec<u8>>,
@@ -98,13 +100,29 @@ impl Scratch {
         Ok(is_born)
     }
 
+    /// Changes its rows.
+    pub(super) fn edit(
+        &self,
+        change: &dyn Fn(&mut Txn<'_>) -> Result<(), RowsError>,
+    ) -> Result<(), BackupError> {
+        let mut writes = Vec::new();
+        let changed = self.store().read(&mut |rows| {
+            let mut txn = Txn::new(rows);
+            change(&mut txn).map_err(io::Error::other)?;
+            writes = txn.into_writes();
+            Ok(())
+        });
+        let changed = changed.and_then(|()| self.store().commit(PartitionId::ROOT, writes, &[]));
+        changed.map_err(BackupError::io(&self.folder))
+    }
+
     /// Builds a state, or the earlier one in which `child` has just been split off.
     pub(super) fn build(
         &self,
         state: &State,
         child: Option<PartitionId>,
     ) -> Result<(), BackupError> {
-        let (chain, last) = (&state.chain, state.point.place.index);
+        let (chain, last) = (&state.chain, state.mark.point.place.index);
         let after = match &state.origin {
             Origin::Base(index) => {
                 chain.read_base(*index, &mut |table, rows| self.add(table, rows))?;
@@ -139,13 +157,16 @@ impl Drop for Scratch {
     }
 }
 
-/// The range of a partition in a full backup. It reads the file only up to that row.
-pub(super) fn range_in(backup: &Path, file: &GroupFile) -> Result<Range, BackupError> {
+/// The range of a partition in a full backup, and its [`partition::restored::progress`]. It reads
+/// the file only up to those rows.
+pub(super) fn range_in(backup: &Path, file: &GroupFile) -> Result<(Range, u64), BackupError> {
     let (store, group, mut found) = (MemoryStore::default(), file.head.group, None);
     let read = read(backup, file, &mut |table, rows| {
         add(&store, table, rows).map_err(unfit)?;
         let looked = store.read(&mut |rows| {
-            found = partition::read::info(rows, group).map_err(io::Error::other)?;
+            let info = partition::read::info(rows, group).map_err(io::Error::other)?;
+            let progress = partition::restored::progress(rows, group).map_err(io::Error::other)?;
+            found = info.map(|info| (Range::from(info), progress));
             // The error ends the reading.
             found
                 .is_none()
@@ -155,9 +176,7 @@ pub(super) fn range_in(backup: &Path, file: &GroupFile) -> Result<Range, BackupE
         looked.map_err(unfit)
     });
     let lacking = || unfit(io::Error::other(format!("partition {group} has no range")));
-    found
-        .map(Range::from)
-        .ok_or_else(|| read.err().unwrap_or_else(lacking))
+    found.ok_or_else(|| read.err().unwrap_or_else(lacking))
 }
 
 fn add(store: &dyn StateStore, table: u8, rows: Vec<Row>) -> io::Result<()> {
@@ -183,25 +202,49 @@ enum Origin {
     Parent(Box<State>),
 }
 
+/// A point of a log.
+#[derive(Debug, Clone)]
+pub(super) struct Mark {
+    pub(super) point: Point,
+    /// No write lies between this position and the point.
+    pub(super) last_write: LogPosition,
+    /// The first later point that was saved after the requested time.
+    pub(super) passed: Option<LogPosition>,
+}
+
+/// The points of the unbroken log after an entry.
+pub(super) fn marks(chain: &Chain, after: u64) -> Vec<Mark> {
+    let mut marks = Vec::<Mark>::new();
+    let mut written = Some(after);
+    let _ = chain.read_log(after, &mut |change| {
+        match change {
+            Change::Command(index, bytes) if is_write(chain.group, &bytes) => written = Some(index),
+            Change::Command(..) => {}
+            Change::Point(point) => {
+                // A write has at most the term of the next point.
+                let new = written
+                    .take()
+                    .map(|index| LogPosition::new(point.place.term, index));
+                let last_write = new.or(marks.last().map(|last| last.last_write));
+                marks.push(Mark {
+                    point,
+                    last_write: last_write.unwrap_or_default(),
+                    passed: None,
+                });
+            }
+        }
+        Ok(true)
+    });
+    marks
+}
+
 /// A state that a chain can rebuild.
 #[derive(Debug, Clone)]
 pub(super) struct State {
     pub(super) chain: Chain,
-    pub(super) point: Point,
+    pub(super) mark: Mark,
     origin: Origin,
-    bytes: u64,
-}
-
-impl State {
-    pub(super) fn offer(&self) -> Offer {
-        Offer {
-            partition: self.chain.group,
-            range: self.point.place.range.clone(),
-            index: self.point.place.index,
-            bytes: self.bytes,
-            saved_ms: self.point.saved_ms,
-        }
-    }
+    pub(super) bytes: u64,
 }
 
 /// Which points a restore may use.
@@ -214,19 +257,19 @@ pub(super) struct Cut {
 
 impl Cut {
     /// The last admitted point of each range in the log after an entry, newest first.
-    fn points(self, chain: &Chain, after: u64) -> Vec<Point> {
-        let mut points = Vec::<Point>::new();
-        let _ = chain.read_log(after, &mut |change| {
-            let Change::Point(point) = change else {
-                return Ok(true);
-            };
-            if point.revision <= self.revision && point.saved_ms <= self.until_ms {
-                points.pop_if(|last| last.place.range.end == point.place.range.end);
-                points.push(point);
+    fn points(self, chain: &Chain, after: u64) -> Vec<Mark> {
+        let mut points = Vec::<Mark>::new();
+        let mut passed = None;
+        for mark in marks(chain, after).into_iter().rev() {
+            let Point { place, .. } = &mark.point;
+            if mark.point.saved_ms > self.until_ms {
+                passed = Some(LogPosition::of(place));
+            } else if mark.point.revision <= self.revision
+                && (points.last()).is_none_or(|last| last.point.place.range.end != place.range.end)
+            {
+                points.push(Mark { passed, ..mark });
             }
-            Ok(true)
-        });
-        points.reverse();
+        }
         points
     }
 
@@ -238,16 +281,17 @@ impl Cut {
         for (index, _) in bases.filter(|(_, kind)| *kind == Kind::Base) {
             let mut points = self.points(chain, index);
             points.retain(|new| {
-                !(states.iter()).any(|old| old.point.place.range.end == new.place.range.end)
+                !(states.iter())
+                    .any(|old| old.mark.point.place.range.end == new.point.place.range.end)
             });
             let is_foreign = chain.head(index).is_ok_and(|head| head.0 != self.cluster);
             if points.is_empty() || is_foreign {
                 continue;
             }
             match chain.read_base(index, &mut |_, _| Ok(())) {
-                Ok(bytes) => states.extend(points.into_iter().map(|point| State {
+                Ok(bytes) => states.extend(points.into_iter().map(|mark| State {
                     chain: chain.clone(),
-                    point,
+                    mark,
                     origin: Origin::Base(index),
                     bytes,
                 })),
@@ -277,10 +321,10 @@ impl Cut {
             let Some(newest) = points.first() else {
                 continue;
             };
-            for parent in self.parents(&states, newest) {
-                let state = |point: &Point| State {
+            for parent in self.parents(&states, &newest.point) {
+                let state = |mark: &Mark| State {
                     chain: chain.clone(),
-                    point: point.clone(),
+                    mark: mark.clone(),
                     bytes: parent.bytes / 2,
                     origin: Origin::Parent(Box::new(parent.clone())),
                 };
@@ -297,7 +341,7 @@ impl Cut {
     fn parents(self, states: &[State], child: &Point) -> Vec<State> {
         let first = &child.place.range.start;
         let holds = |state: &&State| {
-            let range = &state.point.place.range;
+            let range = &state.mark.point.place.range;
             range.start < *first && range.end.as_ref().is_none_or(|end| end > first)
         };
         let whole_log = |state: &State| {
@@ -310,14 +354,14 @@ impl Cut {
                 until_ms: u64::MAX,
                 ..self
             };
-            let point = any.points(&state.chain, after).into_iter().next()?;
+            let mark = any.points(&state.chain, after).into_iter().next()?;
             Some(State {
-                point,
+                mark,
                 ..state.clone()
             })
         };
         let mut parents = Vec::from_iter(states.iter().filter(holds).filter_map(whole_log));
-        parents.sort_by(|a, b| b.point.place.range.start.cmp(&a.point.place.range.start));
+        parents.sort_by_key(|state| Reverse(state.mark.point.place.range.start.clone()));
         parents
     }
 }

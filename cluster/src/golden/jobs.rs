@@ -1,21 +1,25 @@
 //! The commands with which jobs survive crashes and late writes, which level 3 added.
 
-use enfilade_placement::{BucketId, ChainId, EnclosureId};
+use enfilade_placement::{BucketId, ChainId, EnclosureId, Stamp};
 
 use super::Lines;
-use crate::api::command::PartitionCommand;
+use crate::api::command::{ETags, PartitionCommand};
 use crate::api::extension::Amendment;
 use crate::api::level::Level;
 use crate::api::residency::RemoteId;
 use crate::api::root::RootCommand;
 use crate::api::work::{JobId, Queue, TaskOp};
+use crate::backup::verdict::LogPosition;
 
 #[test]
-fn a_migration_keeps_its_encoding() {
+fn the_additions_of_level_4_keep_their_encoding() {
     let mut lines = Lines::default();
     let (class, keep) = (RemoteId(7), vec![RemoteId(300)]);
     lines.add("migrate", &Amendment::Migrate { class, keep });
-    lines.compare("level4-migrations.txt");
+    lines.add("if-newest", &ETags::Newest(Stamp::new(300)));
+    let position = LogPosition::new(7, 300);
+    lines.add("backup-position", &[position; 2]);
+    lines.compare("level4-restore.txt");
 }
 
 #[test]

@@ -9,6 +9,7 @@ mod timers;
 mod transfer;
 mod trim;
 
+pub(crate) use self::export::{Applied, applied};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::PathBuf;

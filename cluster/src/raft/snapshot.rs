@@ -306,7 +306,7 @@ fn checksum(bytes: &[u8]) -> u32 {
     u32::try_from(crc & u64::from(u32::MAX)).expect("the value is masked to 32 bits")
 }
 
-fn import_path(dir: &Path, group: PartitionId) -> PathBuf {
+pub(crate) fn import_path(dir: &Path, group: PartitionId) -> PathBuf {
     dir.join(format!("import-{group}"))
 }
 

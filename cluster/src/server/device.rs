@@ -200,7 +200,7 @@ impl DeviceMonitor {
             let groups = service.0.groups.all();
             let replicated = groups.iter().all(|one| one.raft.voter_ids().count() > 1);
             let text = "Corruption: a table of the metadata store fails its checksum; without \
-                other replicas, restore the newest backup with `enfilade meta restore`";
+                other replicas, restore with `enfilade meta restore --latest`";
             (text.to_owned(), replicated)
         })
     }

@@ -8,13 +8,18 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use enfilade_core::backup::POSITION_TABLE;
 use enfilade_placement::{PartitionId, RequestId};
 use parking_lot::Mutex;
 
 use super::MetadataService;
 use crate::api::Result;
+use crate::api::encoding::encode;
 use crate::api::error::MetadataError;
+use crate::api::level::Level;
 use crate::api::restore::{ExportHead, ExportPart, ExportQuery};
+use crate::backup::verdict::LogPosition;
+use crate::backup::writes::{SEARCHED, last_write};
 use crate::raft::bootstrap::range_of;
 use crate::raft::snapshot::Export;
 use crate::rows::Table;
@@ -39,6 +44,8 @@ struct ExportSession {
 struct ExportCursor {
     group: PartitionId,
     export: Export,
+    /// The row of [`POSITION_TABLE`], until it is sent.
+    position: Option<Vec<u8>>,
     /// The number and content of the last part sent.
     last: (u64, ExportPart),
 }
@@ -125,7 +132,17 @@ impl MetadataService {
         group.linearize().await?;
         let export = group.export().await.map_err(failed)?;
         let empty = || MetadataError::Unavailable(format!("group {id} has no rows yet"));
-        let export = export.ok_or_else(empty)?;
+        let (export, (term, index)) = export.ok_or_else(empty)?;
+        let mut position = None;
+        if self.levels().cluster() >= Level::FOURTH {
+            let recent = move || group.applied_from(index.saturating_sub(SEARCHED), index);
+            let recent = crate::env::spawn_blocking(recent).await;
+            let recent = recent
+                .map_err(|error| failed(error.into()))?
+                .map_err(failed)?;
+            let end = LogPosition::new(term, index);
+            position = Some(encode(&[end, last_write(id, &recent, end)]));
+        }
         let (start, end) = range_of(&export.ranges).unwrap_or_default();
         if query.at.as_ref().is_some_and(|at| *at != start) {
             let text = format!("partition {id} does not start at the requested key");
@@ -142,6 +159,7 @@ impl MetadataService {
         let work = ExportCursor {
             group: id,
             export,
+            position,
             last: (0, head.clone()),
         };
         Ok((head, work))
@@ -164,6 +182,13 @@ impl ExportCursor {
     }
 
     async fn next(&mut self) -> Result<ExportPart> {
+        if let Some(position) = self.position.take() {
+            let rows = vec![(Vec::new(), position)];
+            return Ok(ExportPart::Rows {
+                table: POSITION_TABLE,
+                rows,
+            });
+        }
         loop {
             let stopped = || MetadataError::Invalid("the export reader stopped early".to_owned());
             let rows = self.export.rows.recv().await.ok_or_else(stopped)?;

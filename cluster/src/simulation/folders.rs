@@ -41,6 +41,13 @@ pub(crate) fn device_in(folder: &Path) -> io::Result<(usize, Device)> {
     Ok((number, DEVICES.with_borrow(|all| all[number].clone())))
 }
 
+/// The content of the device in the folder of a store.
+pub(crate) fn content_of(store: &Path) -> io::Result<MemoryStore> {
+    let number = fs::read_to_string(store.join("device"))?;
+    let number: usize = number.parse().map_err(io::Error::other)?;
+    Ok(DEVICES.with_borrow(|all| all[number].copy()))
+}
+
 /// Gives a folder a new device with this content.
 fn install(folder: &Path, content: &MemoryStore) -> io::Result<()> {
     let device = Device::new(content, Env::real().random.next_u64());

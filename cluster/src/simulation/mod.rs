@@ -37,7 +37,7 @@ mod trace;
 mod world;
 
 pub use folders::{Snapshot, disagreement, power_off, stall};
-pub(crate) use folders::{device_in, register};
+pub(crate) use folders::{content_of, device_in, register};
 pub use monitor::Monitor;
 #[cfg(test)]
 pub(crate) use runtime::Runtime;

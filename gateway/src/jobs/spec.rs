@@ -400,7 +400,11 @@ impl JobSpec {
             let bucket = root.buckets.values().find(|bucket| bucket.id == id);
             let name = bucket.map_or("(deleted bucket)", |bucket| &bucket.name);
             match self {
-                Self::Move { prefix, .. } | Self::Rules { prefix, .. } | Self::Rollback { prefix, .. } if !prefix.is_empty() => {
+                Self::Move { prefix, .. }
+                | Self::Rules { prefix, .. }
+                | Self::Rollback { prefix, .. }
+                    if !prefix.is_empty() =>
+                {
                     format!("{name}/{prefix}")
                 }
                 Self::Reencode { class, .. } => format!("{name} to {class}"),

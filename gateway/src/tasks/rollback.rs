@@ -1,8 +1,8 @@
 //! Returns the keys of a versioned bucket to their state at an earlier time.
 //!
-//! A rollback destroys no data: it adds a copy of the earlier version or a delete marker, or removes
-//! delete markers. Each step follows from the key's history alone, so a repeated visit finds the key
-//! done. A write that a client makes meanwhile wins.
+//! A rollback destroys no data: it adds a copy of the earlier version or a delete marker, or
+//! removes delete markers. Each step follows from the key's history alone, so a repeated visit
+//! finds the key done. A write that a client makes meanwhile wins.
 
 mod copy;
 
@@ -153,6 +153,16 @@ impl Rollback {
             task.skip(WRITTEN_SINCE);
             return Ok(());
         }
+        // The job may have been paused for long.
+        let age_ms = task.now_ms().saturating_sub(self.to_ms);
+        if let Some(cause) = expiry(
+            &task.store().view.documents(),
+            self.bucket,
+            &key.at.key,
+            age_ms,
+        ) {
+            return Err(JobError::Failed(cause));
+        }
         let mut bytes = 0;
         let outcome = match (object, markers) {
             (None, _) => {
@@ -175,7 +185,7 @@ impl Rollback {
                 progress.objects += 1;
                 progress.bytes += bytes;
             }),
-            Err(Refusal::PreconditionFailed | Refusal::NoSuchKey) => task.skip(WRITTEN_SINCE),
+            Err(Refusal::PreconditionFailed) => task.skip(WRITTEN_SINCE),
             Err(Refusal::Locked) => {
                 let text = "versioning was suspended; enable it, and roll back again";
                 return Err(JobError::Failed(text.to_owned()));
@@ -261,10 +271,9 @@ impl Key<'_> {
 
     /// The conditions under which the key still shows what the scan saw.
     fn unchanged(&self) -> Conditions {
-        let is_object = self.newest.kind == VersionKind::Object;
         Conditions {
-            if_match: is_object.then(|| ETags::These(vec![self.newest.etag.clone()])),
-            if_none_match: (!is_object).then_some(ETags::Any),
+            if_match: Some(ETags::Newest(self.newest.stamp)),
+            if_none_match: None,
         }
     }
 

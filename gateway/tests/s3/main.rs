@@ -31,6 +31,7 @@ mod quotas;
 mod reencode;
 mod replication;
 mod requests;
+mod rollback;
 mod search;
 mod select;
 mod signatures;

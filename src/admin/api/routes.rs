@@ -21,6 +21,7 @@ use enfilade_host::credentials::RootCredentials;
 use enfilade_host::settings::access::AdminAccess;
 use enfilade_host::settings::audit::AuditSettings;
 use enfilade_host::transport::Transport;
+use enfilade_recovery::online::Holdings;
 use enfilade_recovery::{Connector, Services};
 use enfilade_storage_node::api::Nodes;
 use prometheus::Registry;
@@ -28,12 +29,13 @@ use prometheus::Registry;
 use super::error::AdminError;
 use super::table::ROUTES;
 use super::{auth, health};
+use crate::backups::AdminPorts;
 use crate::backups::changes::Restorable;
 use crate::console::proxy::Proxy;
 use crate::console::sessions::Sessions;
 use crate::directory::Directory;
 use crate::events::EventLog;
-use crate::keyring::Custodian;
+use crate::keyring::{self, Custodian};
 use crate::local::LocalDrives;
 use crate::monitor::Monitor;
 use crate::signature::ReplayGuard;
@@ -103,6 +105,8 @@ pub struct Admin {
     pub(super) identities: Identities,
     pub(super) replays: ReplayGuard,
     pub(super) throttle: Throttle,
+    /// This process's sources for a restore that is under way.
+    pub(crate) holdings: Arc<parking_lot::Mutex<Option<Holdings>>>,
     pub(crate) restorable: parking_lot::Mutex<Restorable>,
     /// The clock of `throttle` and `restorable`.
     pub(crate) clock: Arc<dyn Clock>,
@@ -154,6 +158,7 @@ impl Admin {
             clock: Env::real().clock,
             sessions: Sessions::new(Env::real()),
             s3_proxy: Proxy::default(),
+            holdings: Arc::default(),
             restorable: parking_lot::Mutex::default(),
             identity_edits: tokio::sync::Mutex::default(),
             search_gateway: tokio::sync::OnceCell::new(),
@@ -223,6 +228,10 @@ impl Admin {
     /// The clients that backups and restores use.
     pub(crate) fn services(&self) -> Result<Services, Starting> {
         Ok(Services {
+            exported_key: keyring::newest_exported(&self.documents()?.current()),
+            enclosures: self.local.enclosures(),
+            holdings: Arc::clone(&self.holdings),
+            peers: Arc::new(AdminPorts(self.transport.clone())),
             metadata: Arc::clone(self.metadata()?),
             documents: Arc::clone(self.shared_documents()?),
             nodes: self.nodes.get().cloned(),

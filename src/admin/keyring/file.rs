@@ -162,6 +162,47 @@ pub(super) fn merge(folder: &Path, cluster: ClusterId, keys: &Keys) -> Result<Ke
     Ok(stored)
 }
 
+/// The keys in some state folders and in an exported file. If `stores`, the folders gain the
+/// latter, so that the cluster has them when it starts.
+///
+/// # Errors
+/// When the exported file is not one of this cluster, or a folder cannot be written.
+pub fn for_restore(
+    folders: &[PathBuf],
+    cluster: ClusterId,
+    (exported, stores): (Option<&Path>, bool),
+) -> Result<Vec<DataKey>> {
+    let parse = |path: &Path| {
+        let text = files::read_if_there(path)?.context("the file does not exist")?;
+        KeyFile::parse(text.trim_start_matches('\u{feff}').as_bytes())
+    };
+    let load = |path: &Path| parse(path)?.verify(cluster);
+    let mut keys = Keys::new();
+    if let Some(file) = exported {
+        let refusal = || format!("cannot use the keys in {}", file.display());
+        let parsed = parse(file).with_context(refusal)?;
+        ensure!(
+            parsed.belongs_to(cluster),
+            "{}: they belong to cluster {other}, but this is cluster {cluster}; to restore into a \
+             new cluster, create it with --cluster-id {other}",
+            refusal(),
+            other = parsed.cluster.escape_debug()
+        );
+        keys = parsed.verify(cluster).with_context(refusal)?;
+        for folder in folders.iter().filter(|_| stores) {
+            merge(folder, cluster, &keys)?;
+        }
+    }
+    // A process salvages a damaged keyring when it starts.
+    keys.extend(
+        folders
+            .iter()
+            .flat_map(|folder| load(&path(folder)))
+            .flatten(),
+    );
+    Ok(keys.into_values().map(|key| key.secret).collect())
+}
+
 /// Returns the valid keys in `bytes`, and whether the file is intact. If not, it saves a copy.
 fn read(path: &Path, bytes: &[u8], cluster: ClusterId) -> Result<(Keys, bool)> {
     #[derive(Deserialize)]

@@ -74,6 +74,14 @@ fn holders_for(m: usize, view: &RootView) -> usize {
     (m + 1).min(cluster_size(view)).max(1)
 }
 
+/// The newest master key that has a copy outside the cluster, and was not given up.
+pub(crate) fn newest_exported(documents: &Documents) -> Option<KeyId> {
+    let (manifest, _) = Manifest::read(documents).ok()?;
+    let (notes, _) = Notes::read(documents).ok()?;
+    let mut ids = manifest.keys.iter().map(|entry| entry.id);
+    ids.rfind(|id| notes.exported.contains(id) && !notes.abandoned.contains(id))
+}
+
 impl Manifest {
     pub(super) fn key() -> DocumentKey {
         DocumentKey::cluster("keyring", "")

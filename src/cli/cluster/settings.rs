@@ -74,6 +74,13 @@ pub(crate) async fn run(command: &SettingsCommand) -> Result<()> {
                 backup_tier: args.backup_tier.clone(),
             };
             let set: Tuning = client(&args.admin)?.post(ROUTE, &wanted).await?;
+            if args.backup_tier.is_some() {
+                let status: enfilade_admin::model::Status =
+                    client(&args.admin)?.get("status").await?;
+                if status.backups.is_some_and(|one| one.tier_unrecoverable) {
+                    tracing::warn!("{}", enfilade_admin::backups::TIER_UNRECOVERABLE);
+                }
+            }
             print(&args.admin, &set, || format_settings(&set))
         }
     }

@@ -44,10 +44,9 @@ pub struct RestoreFinishArgs {
     /// earlier finish. A later restore cannot bring that data back.
     #[arg(long)]
     pub(crate) discard_newer: bool,
-    /// Keeps a state that is not the newest, although the latest was requested or NAS volumes may
-    /// have no other copy of newer files.
-    #[arg(long)]
-    pub(crate) allow_lost_stubs: bool,
+    /// Finishes although the restore is not known to be complete.
+    #[arg(long, alias = "allow-lost-stubs")]
+    pub(crate) allow_lost_writes: bool,
     #[command(flatten)]
     pub admin: AdminArgs,
 }
@@ -76,7 +75,9 @@ async fn finish(args: &RestoreFinishArgs) -> Result<()> {
     let how = FinishRequest {
         force: args.force,
         discard_newer: args.discard_newer,
-        allow_lost_stubs: args.allow_lost_stubs,
+        // Earlier releases know only this name.
+        allow_lost_stubs: args.allow_lost_writes,
+        allow_lost_writes: false,
     };
     let now: Recovery = client(&args.admin)?.post("restore/finish", &how).await?;
     print(&args.admin, &now, || text(&now))
@@ -84,6 +85,9 @@ async fn finish(args: &RestoreFinishArgs) -> Result<()> {
 
 fn text(recovery: &Recovery) -> String {
     let mut text = state(recovery);
+    if let Some(verdict) = &recovery.verdict {
+        let _ = write!(text, "verdict on the restore: {verdict}");
+    }
     if recovery.expiry_paused {
         text.push_str(
             "lifecycle rules are paused, because they could delete what was restored: review \
@@ -113,10 +117,14 @@ fn state(recovery: &Recovery) -> String {
                  start them, or give one up with `enfilade enclosure out ID`\n"
             )
         }
+        None if !recovery.load_failures.is_empty() => format!(
+            "the cluster is recovering: some partitions cannot be loaded\n  {}\n\
+             remove the cause, or stop the cluster and restore again from the remaining sources\n",
+            recovery.load_failures.join("\n  ")
+        ),
         None if recovery.loading => {
             "the cluster is recovering: the nodes are loading the partitions\n\
-             if their logs show no progress, no running node has saved some of the keys: \
-             start the other nodes, or restore an earlier time or a full backup\n"
+             if only absent drives can have some of the keys, it first waits 2 min for them\n"
                 .to_owned()
         }
         None if recovery.state == "recovering" => format!(

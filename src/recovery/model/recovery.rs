@@ -23,9 +23,65 @@ pub struct Recovery {
     /// The enclosures that must start, or be marked out, before partitions are loaded.
     #[serde(default)]
     pub awaited: Vec<u32>,
-    /// Whether lifecycle rules are paused, as they are after any restore but that of the latest state.
+    /// The reasons that nodes cannot load their partitions.
+    #[serde(default)]
+    pub load_failures: Vec<String>,
+    /// Whether lifecycle rules are paused, as after any restore but that of the latest state.
     #[serde(default)]
     pub expiry_paused: bool,
+    /// `null` unless the cluster is recovering, and has loaded its partitions.
+    #[serde(default)]
+    pub verdict: Option<Verdict>,
+}
+
+/// Whether a restore has every write up to the requested point that any source proves.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum Completeness {
+    Complete,
+    Incomplete,
+    #[default]
+    Unknown,
+}
+
+/// The judgement of a restore.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+#[schema(as = RestoreVerdict)]
+pub struct Verdict {
+    pub state: Completeness,
+    /// The Unix time up to which the loaded states have every write, in seconds.
+    pub time: Option<u64>,
+    pub losses: Vec<Loss>,
+    /// The drives whose sources were not read.
+    pub missing_drives: Vec<String>,
+    /// The checks that have not ended.
+    pub pending: Vec<String>,
+    /// The buckets that hold the files of NAS volumes.
+    pub nas_buckets: Vec<String>,
+    /// A way to lose less.
+    pub advice: Option<String>,
+}
+
+/// Writes that a restore lacks, or may lack.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[schema(as = RestoreLoss)]
+pub struct Loss {
+    /// The partition, or 0 for buckets and settings.
+    pub group: u32,
+    /// The first key of its range, as `BUCKET/KEY`; empty at the beginning.
+    pub first_key: String,
+    /// The first key after the range; `null` at the end.
+    pub end_key: Option<String>,
+    /// The writes were made after this Unix time, in seconds.
+    pub from_time: Option<u64>,
+    /// They were made up to this time.
+    pub to_time: Option<u64>,
+    /// The number of log entries that are missing, of which some are no writes; 0 if unknown.
+    pub log_entries: u64,
+    /// The number of objects and parts on the drives that no record names.
+    pub blobs: u64,
+    pub cause: String,
 }
 
 /// `POST /admin/v1/restore/finish`.
@@ -38,7 +94,10 @@ pub struct FinishRequest {
     /// Also ends the retention of unreferenced data.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub discard_newer: bool,
-    /// Finishes although the latest changes were not all loaded, or a newer state has NAS volumes.
+    /// Finishes although the verdict is not `complete`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub allow_lost_writes: bool,
+    /// The former name of `allow_lost_writes`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub allow_lost_stubs: bool,
 }
@@ -85,6 +144,11 @@ pub struct NewerBlob {
     pub volume: u64,
     /// The size on drives, including parity.
     pub stored: u64,
+    /// Whether the drives know that its write was committed.
+    #[serde(default)]
+    pub committed: bool,
+    #[serde(skip)]
+    pub(crate) partition: enfilade_placement::PartitionId,
 }
 
 /// A page of a bucket's lost data.

@@ -174,6 +174,9 @@ pub enum ETags {
     Any,
     /// ETags, without quotes.
     These(Vec<String>),
+    /// In `If-Match` of a write or a delete: the key's newest version, which may be a delete
+    /// marker, has this stamp. Needs level 4.
+    Newest(Stamp),
 }
 
 /// An object to write, as prepared by the gateway.
@@ -418,6 +421,20 @@ impl KeyOp {
         }
     }
 
+    /// The stamp that [`ETags::Newest`] demands.
+    pub(crate) fn expected_newest(&self) -> Option<Stamp> {
+        let (Self::Put { conditions, .. }
+        | Self::Delete { conditions, .. }
+        | Self::CompleteUpload { conditions, .. }) = self.base()
+        else {
+            return None;
+        };
+        match conditions.if_match {
+            Some(ETags::Newest(stamp)) => Some(stamp),
+            _ => None,
+        }
+    }
+
     /// The minimum cluster level at which the operation may be proposed (PROTOCOLS 10).
     pub const fn since(&self) -> Level {
         match self {
@@ -428,7 +445,10 @@ impl KeyOp {
             | Self::CompleteUpload { .. }
             | Self::AbortUpload { .. }
             | Self::Condemn { .. } => Level::FIRST,
-            Self::Amend { change: Amendment::Migrate { .. }, .. } => Level::FOURTH,
+            Self::Amend {
+                change: Amendment::Migrate { .. },
+                ..
+            } => Level::FOURTH,
             Self::Extended { .. }
             | Self::Amend { .. }
             | Self::DeleteBypassingGovernance { .. }

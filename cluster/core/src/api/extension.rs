@@ -501,8 +501,8 @@ pub enum Amendment {
         /// As in [`Self::DropLocal`].
         keep: Vec<RemoteId>,
     },
-    /// Like [`Self::DropLocal`], and marks the garbage as migrated, so that spilling frees it early.
-    /// Needs level 4.
+    /// Like [`Self::DropLocal`], and marks the garbage as migrated, so that spilling frees it
+    /// early. Needs level 4.
     Migrate {
         /// As in [`Self::DropLocal`].
         class: RemoteId,

@@ -12,6 +12,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use enfilade_crypto::DataKey;
 use enfilade_placement::{ClusterId, Epoch, Incarnation, PartitionId};
 use serde::{Deserialize, Serialize};
 
@@ -24,6 +25,10 @@ use crate::rows::Row;
 
 /// The name of the folder that holds the chains.
 pub const FOLDER: &str = "changes";
+
+/// On a backup tier, the folder above [`FOLDER`] may be this and the id of a master key. Its pieces
+/// are then sealed with that key. Requires level 4.
+pub const SEALED: &str = "sealed-";
 
 /// The copies of points cover a minute of rounds, because a restore may not admit the last ones.
 const COPY_SLOTS: u64 = 12;
@@ -102,11 +107,13 @@ impl Kind {
 }
 
 /// The folder of one group on one drive.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone)]
 pub struct Chain {
     pub folder: PathBuf,
     pub incarnation: Incarnation,
     pub group: PartitionId,
+    /// The key that [`Self::sealed_by`] names.
+    pub key: Option<DataKey>,
 }
 
 /// The entries of a folder that have UTF-8 names. An unreadable folder has none.
@@ -126,6 +133,7 @@ impl Chain {
             folder,
             incarnation,
             group,
+            key: None,
         }
     }
 
@@ -142,6 +150,7 @@ impl Chain {
                     folder,
                     incarnation: Incarnation::new(life),
                     group: PartitionId::new(group),
+                    key: None,
                 });
             }
         }
@@ -151,6 +160,23 @@ impl Chain {
             }
         }
         chains
+    }
+
+    /// The id of the key with which its pieces are sealed.
+    pub fn sealed_by(&self) -> Option<&str> {
+        let above = self.folder.ancestors().nth(3)?.file_name()?;
+        above.to_str()?.strip_prefix(SEALED)
+    }
+
+    fn open(&self, path: &Path) -> Result<Reader, BackupError> {
+        Reader::open_with(path, self.key.as_ref())
+    }
+
+    /// The frames of a log up to its first damage. A crash tears the end, and other replicas have
+    /// the rest.
+    fn frames(&self, path: &Path) -> impl Iterator<Item = Frame> + use<> {
+        let mut reader = self.open(path).ok();
+        std::iter::from_fn(move || reader.as_mut()?.next().ok()?)
     }
 
     pub fn path(&self, (index, kind): (u64, Kind)) -> PathBuf {
@@ -172,7 +198,7 @@ impl Chain {
     /// Reads the cluster and the time of a base.
     pub fn head(&self, index: u64) -> Result<(ClusterId, u64), BackupError> {
         let path = self.path((index, Kind::Base));
-        match Reader::open(&path)?.next()? {
+        match self.open(&path)?.next()? {
             Some(Frame::Base(cluster, saved_ms)) => Ok((cluster, saved_ms)),
             _ => Err(BackupError::damaged(&path, "the head is missing")),
         }
@@ -184,16 +210,17 @@ impl Chain {
         index: u64,
         take: &mut dyn FnMut(u8, Vec<Row>) -> Result<(), BackupError>,
     ) -> Result<u64, BackupError> {
-        Self::read_rows(&self.path((index, Kind::Base)), index, take)
+        self.read_rows(&self.path((index, Kind::Base)), index, take)
     }
 
     /// Like [`Self::read_base`], for a base under any name.
     pub fn read_rows(
+        &self,
         path: &Path,
         index: u64,
         take: &mut dyn FnMut(u8, Vec<Row>) -> Result<(), BackupError>,
     ) -> Result<u64, BackupError> {
-        let mut reader = Reader::open(path)?;
+        let mut reader = self.open(path)?;
         reader.next::<Frame>()?;
         loop {
             match reader.next()? {
@@ -222,11 +249,11 @@ impl Chain {
         Ok(())
     }
 
-    /// The last point on a drive that was saved under at most this revision, even if damage keeps
-    /// it from being restored.
-    pub fn last_point(&self, revision: u64) -> Option<Point> {
+    /// The last point on a drive that `admits` accepts, even if damage keeps it from being
+    /// restored.
+    pub fn last_point(&self, admits: &dyn Fn(&Point) -> bool) -> Option<Point> {
         let admitted = |frame| match frame {
-            Frame::Point(point) if point.revision <= revision => Some(point),
+            Frame::Point(point) if admits(&point) => Some(point),
             _ => None,
         };
         let logs = self.files().into_iter().filter(|file| file.1 != Kind::Base);
@@ -234,7 +261,7 @@ impl Chain {
         let prefix = &encode(&Frame::Point(Point::default()))[..2];
         let logged = logs.rev().find_map(|file| match fs::read(self.path(file)) {
             Ok(bytes) => salvage(&bytes, prefix).find_map(admitted),
-            Err(_) => frames(&self.path(file)).filter_map(admitted).last(),
+            Err(_) => self.frames(&self.path(file)).filter_map(admitted).last(),
         });
         let points = self.copies().filter_map(admitted).chain(logged);
         points.max_by_key(|point| (point.place.index, point.revision, point.saved_ms))
@@ -250,7 +277,7 @@ impl Chain {
     }
 
     fn copies(&self) -> impl Iterator<Item = Frame> {
-        (0..COPY_SLOTS).flat_map(|slot| frames(&self.copy_path(slot)))
+        (0..COPY_SLOTS).flat_map(|slot| self.frames(&self.copy_path(slot)))
     }
 
     /// Cuts a log off after its last point, so that it can be continued. Returns the number and the
@@ -290,7 +317,7 @@ impl Chain {
             if file.0 > after {
                 break;
             }
-            for frame in frames(&self.path(file)) {
+            for frame in self.frames(&self.path(file)) {
                 let changes = match frame {
                     Frame::Commands(commands) => Change::commands(commands, &mut passed),
                     Frame::Point(point) if point.place.index >= after => {
@@ -331,11 +358,16 @@ impl Change {
     }
 }
 
-/// The frames of a log up to its first damage. A crash tears the end, and other replicas have the
-/// rest.
-fn frames(path: &Path) -> impl Iterator<Item = Frame> + use<> {
-    let mut reader = Reader::open(path).ok();
-    std::iter::from_fn(move || reader.as_mut()?.next().ok()?)
+/// The length of the intact frames with which a file of a chain begins.
+pub fn intact_len(path: &Path) -> u64 {
+    let Ok(mut reader) = Reader::open(path) else {
+        return 0;
+    };
+    let mut len = reader.bytes();
+    while let Ok(Some(_)) = reader.next::<Frame>() {
+        len = reader.bytes();
+    }
+    len
 }
 
 #[cfg(test)]
@@ -355,7 +387,8 @@ mod tests {
             };
             chain.copy_point(&point).unwrap();
         }
-        let found = |revision| chain.last_point(revision).map(|point| point.revision);
+        let last = |revision| chain.last_point(&|point| point.revision <= revision);
+        let found = |revision| last(revision).map(|point| point.revision);
         assert_eq!([99, 19, 18].map(found), [Some(30), Some(19), None]);
         assert_eq!((entries(&chain.folder).len(), chain.files()), (12, vec![]));
         // A crash tears only the copy that was being written.
@@ -384,7 +417,8 @@ mod tests {
         let whole = fs::read(&path).unwrap();
         let found = |bytes: &[u8], revision| {
             fs::write(&path, bytes).unwrap();
-            chain.last_point(revision).map(|point| point.revision)
+            let last = chain.last_point(&|point| point.revision <= revision);
+            last.map(|point| point.revision)
         };
         assert_eq!((found(&whole, 2), found(&whole, 0)), (Some(2), None));
         for at in 0..whole.len() {

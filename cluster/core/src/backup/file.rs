@@ -13,6 +13,7 @@ use std::io::{self, BufRead as _, BufReader, BufWriter, ErrorKind, Read as _, Wr
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
+use enfilade_crypto::DataKey;
 use enfilade_digest::crc::{CrcAlgorithm, Digest};
 use serde::{Serialize, de::DeserializeOwned};
 
@@ -138,21 +139,46 @@ pub(super) fn salvage<T: DeserializeOwned>(file: &[u8], prefix: &[u8]) -> impl I
     })
 }
 
+/// The context with which a piece is sealed. It binds the piece to its series, file and number.
+pub fn piece_context(piece: &Path) -> Vec<u8> {
+    let mut names = Vec::from_iter(
+        piece
+            .iter()
+            .rev()
+            .take(4)
+            .map(|name| name.to_string_lossy()),
+    );
+    names.reverse();
+    names.join("/").into_bytes()
+}
+
 /// A file, or a folder that holds it in pieces which are named `0`, `1` and so on.
 struct Pieces {
-    piece: File,
+    piece: Box<dyn io::Read + Send>,
     /// The folder, and the number of the next piece.
     rest: Option<(PathBuf, u64)>,
+    /// The key with which each piece is sealed.
+    key: Option<DataKey>,
 }
 
 impl Pieces {
-    fn open(path: &Path) -> io::Result<Self> {
+    fn open(path: &Path, key: Option<&DataKey>) -> io::Result<Self> {
         let rest = path.is_dir().then(|| (path.to_owned(), 1));
         let piece = match rest {
-            Some(_) => File::open(path.join("0"))?,
-            None => File::open(path)?,
+            Some(_) => Self::open_piece(&path.join("0"), key)?,
+            None => Self::open_piece(path, key)?,
         };
-        Ok(Self { piece, rest })
+        let key = key.cloned();
+        Ok(Self { piece, rest, key })
+    }
+
+    fn open_piece(path: &Path, key: Option<&DataKey>) -> io::Result<Box<dyn io::Read + Send>> {
+        let Some(key) = key else {
+            return Ok(Box::new(File::open(path)?));
+        };
+        let plain = key.open(&piece_context(path), &std::fs::read(path)?);
+        let plain = plain.map_err(|error| io::Error::new(ErrorKind::InvalidData, error))?;
+        Ok(Box::new(io::Cursor::new(plain)))
     }
 }
 
@@ -163,7 +189,7 @@ impl io::Read for Pieces {
             let Some((folder, next)) = rest.filter(|_| read == 0 && !bytes.is_empty()) else {
                 return Ok(read);
             };
-            match File::open(folder.join(next.to_string())) {
+            match Self::open_piece(&folder.join(next.to_string()), self.key.as_ref()) {
                 Err(error) if error.kind() == ErrorKind::NotFound => return Ok(0),
                 piece => (self.piece, *next) = (piece?, *next + 1),
             }
@@ -183,7 +209,12 @@ pub(super) struct Reader {
 impl Reader {
     /// Opens a file that a program of this or an earlier version wrote.
     pub(super) fn open(path: &Path) -> Result<Self, BackupError> {
-        let file = Pieces::open(path).map_err(BackupError::io(path))?;
+        Self::open_with(path, None)
+    }
+
+    /// Like [`Self::open`], for pieces that may be sealed.
+    pub(super) fn open_with(path: &Path, key: Option<&DataKey>) -> Result<Self, BackupError> {
+        let file = Pieces::open(path, key).map_err(BackupError::io(path))?;
         let mut reader = Self {
             path: path.to_owned(),
             file: BufReader::new(file),

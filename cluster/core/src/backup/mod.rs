@@ -21,6 +21,11 @@ use file::Reader;
 #[doc(hidden)]
 pub const MANIFEST: &str = "manifest";
 
+/// At level 4, the first rows of a group are in this table, which no store has. Its only row tells
+/// where in the group's log the backup was taken.
+#[doc(hidden)]
+pub const POSITION_TABLE: u8 = u8::MAX;
+
 /// The contents of a backup.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Manifest {
@@ -165,7 +170,9 @@ pub fn read(folder: &Path, file: &GroupFile, take: &mut RowVisitor<'_>) -> Resul
         match reader.next()? {
             Some(ExportPart::Rows { table, rows }) => {
                 count += rows.len() as u64;
-                take(table, rows)?;
+                if table != POSITION_TABLE {
+                    take(table, rows)?;
+                }
             }
             Some(ExportPart::End) => break,
             Some(ExportPart::Begin(_)) => return Err(damaged("duplicate header")),
@@ -180,4 +187,15 @@ pub fn read(folder: &Path, file: &GroupFile, take: &mut RowVisitor<'_>) -> Resul
         return Err(damaged("the contents do not match the manifest"));
     }
     Ok(())
+}
+
+/// The value of a group's row in [`POSITION_TABLE`], if it has one that is intact.
+#[doc(hidden)]
+pub fn position_row(folder: &Path, file: &GroupFile) -> Option<Vec<u8>> {
+    let mut reader = Reader::open(&path_of(folder, file.head.group)).ok()?;
+    reader.next::<ExportPart>().ok()?;
+    match reader.next().ok()?? {
+        ExportPart::Rows { table, mut rows } if table == POSITION_TABLE => Some(rows.pop()?.1),
+        _ => None,
+    }
 }

@@ -356,7 +356,11 @@ impl<'t, 'a> KeyRows<'t, 'a> {
         let mut volumes: Vec<VolumeId> = extents.iter().map(|extent| extent.volume).collect();
         volumes.sort_unstable();
         volumes.dedup();
-        let mark = if self.is_migration { Garbage::MIGRATED } else { 0 };
+        let mark = if self.is_migration {
+            Garbage::MIGRATED
+        } else {
+            0
+        };
         let garbage = Garbage {
             blob: blob.id,
             since: self.now,

@@ -3,14 +3,15 @@
 
 use std::collections::BTreeMap;
 
-use enfilade_placement::{BucketId, Incarnation, PartitionId};
+use enfilade_placement::{BucketId, Incarnation, IntentId, PartitionId};
 
 use crate::api::encoding::encode;
 use crate::api::key::RowPrefix;
-use crate::api::root::Bucket;
+use crate::api::root::{Bucket, Partition};
+use crate::partition::apply::split;
 pub use crate::partition::copies::RemoteCounts;
 use crate::partition::keys::{Kind, Side};
-use crate::partition::state::{self, Settings};
+use crate::partition::state::{self, Range, Settings};
 use crate::partition::{copies, journal, outbox, tasks};
 use crate::rows::{RowWrite, Rows, RowsError, Table, Txn};
 use crate::typed;
@@ -107,4 +108,56 @@ pub fn settings(
     }
     let writes = here.map(write).chain(journal);
     Ok(writes.chain(counters.into_writes()).collect())
+}
+
+/// Makes `wanted` from the rows of `group`, whose range contains its own. The rest of the range
+/// goes to other partitions, as in a split.
+pub fn narrow(txn: &mut Txn<'_>, group: PartitionId, wanted: &Partition) -> Result<(), RowsError> {
+    let side = Side::new(group);
+    let id = IntentId::new(u64::MAX);
+    let after = (wanted.end.as_ref()).map(|end| (PartitionId::new(u32::MAX), end));
+    txn.delete(Table::Side, side.single(Kind::Division));
+    // A split at either end of the range does nothing.
+    for (child, at) in after.into_iter().chain([(wanted.id, &wanted.start)]) {
+        split::divide(txn, side, id, child, at)?;
+        while state::division(txn, side)?.is_some_and(|division| !division.whole) {
+            split::copy(txn, side, id)?;
+        }
+        split::split(txn, side, id)?;
+    }
+    let range = Range {
+        epoch: wanted.epoch,
+        start: wanted.start.clone(),
+        end: wanted.end.clone(),
+    };
+    let key = Side::new(wanted.id).single(Kind::Range);
+    typed::store(txn, Table::Side, key, &range);
+    Ok(())
+}
+
+/// Creates an empty partition in the place of one that `saved` had. Its stamps lie above those of
+/// that incarnation, unless 16 restores preceded it.
+pub fn empty(
+    txn: &mut Txn<'_>,
+    partition: &Partition,
+    saved: Incarnation,
+) -> Result<(), RowsError> {
+    super::create(txn, partition)?;
+    let stamp = 16 * STAMPS + u64::from(saved.get()) * STAMPS_PER_INCARNATION;
+    let key = Side::new(partition.id).single(Kind::Stamp);
+    typed::store(txn, Table::Side, key, &stamp);
+    Ok(())
+}
+
+/// A number that rises with each version that a partition creates, and each blob that it releases.
+pub fn progress(rows: &dyn Rows, group: PartitionId) -> Result<u64, RowsError> {
+    let count = |kind| state::counter(rows, Side::new(group), kind);
+    Ok(count(Kind::Stamp)?.saturating_add(count(Kind::Sequence)?))
+}
+
+/// The incarnation in which a partition's rows were written, if they tell.
+pub fn incarnation(rows: &dyn Rows, group: PartitionId) -> Result<Option<Incarnation>, RowsError> {
+    let row: Option<journal::JournalRow> =
+        typed::load(rows, Table::Side, &Side::new(group).single(Kind::Journal))?;
+    Ok(row.map(|row| row.incarnation))
 }

@@ -25,7 +25,7 @@ const LOG_BYTES_MIN: u64 = 256 << 10;
 /// That is 2 MB/s for the 320 GB of a full node.
 const VERIFIED_BYTES: u64 = 256 << 20;
 
-/// A base is replaced at this age, because nothing reads its copy on a tier to find decay.
+/// A base is replaced at this age, because a pass over a large tier may take longer to find decay.
 const BASE_AGE_MAX: Duration = Duration::from_secs(30 * 86_400);
 
 /// The least history that a chain keeps: the groups of a restore must meet at one time.
@@ -74,7 +74,8 @@ impl Recorder {
         };
         let chains = || {
             let tails = self.tails.lock().clone().into_iter();
-            let each = |(group, tails): (_, Vec<Tail>)| tails.into_iter().map(move |tail| (group, tail));
+            let each =
+                |(group, tails): (_, Vec<Tail>)| tails.into_iter().map(move |tail| (group, tail));
             Vec::from_iter(tails.flat_map(each))
         };
         let mut tried = BTreeSet::new();
@@ -232,19 +233,13 @@ impl Recorder {
         read.map_err(BackupError::io(&path))?;
         writer.add(&Frame::End(index))?;
         writer.finish()?;
-        Chain::read_rows(&path, index, &mut |_, _| Ok(()))?;
+        chain.read_rows(&path, index, &mut |_, _| Ok(()))?;
         fs::rename(&path, chain.path((index, Kind::Base))).map_err(BackupError::io(&path))?;
         sync(&chain.folder).map(|()| Some(index))
     }
 
     /// Removes the history that is older than the policy asks for. Failures are retried.
-    fn prune(
-        &self,
-        drives: &[ChainDrive],
-        view: &RootView,
-        tails: &Tails,
-        policy: BasePolicy,
-    ) {
+    fn prune(&self, drives: &[ChainDrive], view: &RootView, tails: &Tails, policy: BasePolicy) {
         let (now, mut unused) = (self.service.env().clock.now(), BTreeMap::new());
         for drive in drives {
             let history = policy.history_on(drive);

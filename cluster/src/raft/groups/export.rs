@@ -13,7 +13,7 @@ use crate::api::encoding::decode;
 use crate::partition;
 use crate::raft::snapshot::{self, Export};
 use crate::raft::store::{RowRange, RowSink};
-use crate::raft::types::Position;
+use crate::raft::types::{Entry, Position};
 
 /// The bytes of a part of the rows, and of the commands.
 const PART_BYTES: usize = 1 << 20;
@@ -30,11 +30,14 @@ impl Group {
     ///
     /// # Errors
     /// When the storage fails.
-    pub(crate) async fn export(&self) -> io::Result<Option<Export>> {
+    pub(crate) async fn export(&self) -> io::Result<Option<(Export, (u64, u64))>> {
         // Not held during the export: later replacements are invisible to the snapshot.
         drop(self.state.hold()?);
         let exported = snapshot::export(self.id, Arc::clone(&self.rows)).await?;
-        Ok(exported.map(|(_, export)| export))
+        Ok(exported.and_then(|(meta, export)| {
+            let id = meta.last_log_id?;
+            Some((export, (id.leader_id.term, id.index)))
+        }))
     }
 
     /// Takes a snapshot, passes its place in the log and its rows' ranges to `begin`, and then the
@@ -90,14 +93,15 @@ impl Group {
         }
         let to = (last + 1).min(from + PART_ENTRIES);
         let entries = self.log.read_unsaved(from, to, PART_BYTES)?;
-        let applied = entries.into_iter().map(|entry| {
-            let id = entry.log_id();
-            let command = match entry.payload {
-                EntryPayload::Normal(command) => Some(command.bytes),
-                EntryPayload::Blank | EntryPayload::Membership(_) => None,
-            };
-            (id.index, id.leader_id.term, command)
-        });
-        Ok(applied.collect())
+        Ok(entries.into_iter().map(applied).collect())
     }
+}
+
+pub(crate) fn applied(entry: Entry) -> Applied {
+    let id = entry.log_id();
+    let command = match entry.payload {
+        EntryPayload::Normal(command) => Some(command.bytes),
+        EntryPayload::Blank | EntryPayload::Membership(_) => None,
+    };
+    (id.index, id.leader_id.term, command)
 }

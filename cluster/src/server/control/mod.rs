@@ -31,11 +31,11 @@ use super::replicas::rebalance::ReplicaBalancer;
 use super::reports::heartbeats::SilenceTracker;
 use super::splits::policy::SplitPolicy;
 use super::status::UsageGauges;
-use crate::api::level::Level;
 use crate::api::class::ClassCatalog;
 use crate::api::command::{GroupTime, PartitionCommand, PartitionEnvelope};
 use crate::api::encoding::encode;
 use crate::api::error::MetadataError;
+use crate::api::level::Level;
 use crate::api::root::{RootCommand, RootEnvelope, RootView};
 use crate::api::space;
 use crate::metrics::metrics;
@@ -164,7 +164,8 @@ pub(super) async fn run(service: MetadataService, state: Arc<Mutex<ControlLoop>>
             // Below level 4, garbage does not tell whether it was migrated.
             let frees_all = short || (spills && view.level < Level::FOURTH.get());
             service.0.reads.deleted.note_space(frees_all, grace, now);
-            control.short_of_space = (service.0.reads.migrated).note_space(short || spills, grace, now);
+            control.short_of_space =
+                (service.0.reads.migrated).note_space(short || spills, grace, now);
         }
         let held = |id: &PartitionId| service.0.groups.get(*id).is_some();
         control.leads.retain(|id, _| held(id));

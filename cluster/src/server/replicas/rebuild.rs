@@ -23,8 +23,8 @@ const POLL: Duration = Duration::from_secs(1);
 #[derive(Debug, thiserror::Error)]
 #[error(
     "no quorum of other replicas is running to rebuild it from, so nothing was changed. If there \
-     are other replicas, start them and then this process. Otherwise restore the newest backup: \
-     `enfilade meta list` finds it, `enfilade meta restore BACKUP` restores it, and \
+     are other replicas, start them and then this process. Otherwise restore the newest state: \
+     `enfilade meta list` finds it, `enfilade meta restore --latest` restores it, and \
      docs/operations/backup.md has the steps. Cause"
 )]
 struct NoQuorum(#[source] io::Error);

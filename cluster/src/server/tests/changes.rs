@@ -8,15 +8,18 @@ use std::time::Duration;
 use enfilade_core::backup::changes::{Chain, Kind};
 use enfilade_core::testing::{check, until};
 use enfilade_placement::{BucketId, DriveId, EnclosureId, PartitionId};
-use parking_lot::Mutex;
 use tempfile::TempDir;
 
 use super::backup::{bytes, key, write_all};
-use super::harness::{Cluster, bucket, get};
+use super::harness::{Cluster, bucket, get, put};
 use super::replicas::view;
 use super::splits::split;
 use crate::api::MetadataClient as _;
-use crate::backup::{BackupError, BasePolicy, ChainDrive, Recorder, Round, SavedRoot, load, write};
+use crate::backup::verdict::{self, Completeness, Evidence, Report, Verdict};
+use crate::backup::{
+    BackupError, BasePolicy, Basis, ChainDrive, Places, Recorder, Round, Survey, lacking, load,
+    submit, write,
+};
 use crate::env::Env;
 
 mod set_back;
@@ -90,47 +93,81 @@ impl Drives {
         Ok(is_whole)
     }
 
-    fn newest(&self, cluster: &Cluster, until_ms: u64) -> SavedRoot {
-        let id = cluster.service(1).peers().identity().cluster;
-        let root = SavedRoot::newest(id, (None, &[self.backups(1)]), until_ms);
-        root.unwrap().unwrap()
+    /// The request for the changes up to a time, as node 1 sees it.
+    fn newest(&self, cluster: &Cluster, until_ms: u64) -> Places {
+        Places {
+            cluster: cluster.service(1).peers().identity().cluster,
+            drives: vec![self.backups(1)],
+            until_ms: Some(until_ms).filter(|ms| *ms < u64::MAX),
+            ..Places::default()
+        }
     }
 
     /// Loses all replicas, and restores.
-    async fn restore(&mut self, cluster: &mut Cluster, root: SavedRoot) {
+    async fn restore(&mut self, cluster: &mut Cluster, places: Places) -> Verdict {
         let ids = Vec::from_iter(cluster.services().map(|(id, _)| id));
         self.recorders.clear();
         for id in &ids {
             cluster.kill(*id).await;
             cluster.wipe(*id).await;
         }
-        root.restore(&cluster.next_life(1)).unwrap();
+        let root = Survey::open(places.clone()).root().unwrap().clone();
+        let basis = Basis {
+            incarnation: root.state.incarnation,
+            revision: root.state.revision,
+            scratch: self.folder.path(),
+        };
+        let (mut sources, mut reports) = (BTreeMap::new(), Vec::new());
+        for id in &ids {
+            let drives = vec![self.backups(*id)];
+            let survey = Survey::open(Places {
+                drives,
+                ..places.clone()
+            });
+            let found = survey.partitions(Some(basis)).unwrap();
+            reports.push(Report {
+                enclosure: EnclosureId::new(*id),
+                states: found
+                    .iter()
+                    .chain(&survey.roots)
+                    .map(|one| one.state.clone())
+                    .collect(),
+                ..Report::default()
+            });
+            sources.insert(*id, found);
+        }
+        let verdict = verdict::judge(Evidence {
+            request: places.request(),
+            root: &root.state,
+            loads: None,
+            reports: &reports,
+            drives: &[].into(),
+            blobs: &[].into(),
+        });
+        root.restore_root(&cluster.next_life(1), &places, verdict.root_ms)
+            .unwrap();
         cluster.configure();
         for id in &ids {
             cluster.revive(*id).await;
         }
-        let results = Mutex::new(BTreeMap::new());
-        let loads = cluster.services().map(async |(id, service)| {
+        let client = cluster.client();
+        let loading = until("root responds", async || client.loading().await)
+            .await
+            .unwrap();
+        let plan = (&verdict.loads[..], verdict.holds_ms);
+        until("the plan is in", async || {
+            submit(cluster.service(1), plan, &loading.awaited).await
+        })
+        .await;
+        let known = view(&client).await;
+        for (id, service) in cluster.services() {
             until("a node has loaded", async || {
-                let result = load(service, vec![self.backups(id)], &|| false).await;
-                results.lock().insert(id, format!("{result:?}"));
-                result
+                load(service, &loading, &sources[&id]).await
             })
             .await;
-        });
-        let loads = futures::future::join_all(loads);
-        let loaded = tokio::time::timeout(Duration::from_secs(120), loads).await;
-        if loaded.is_err() {
-            let groups = Vec::from_iter(cluster.services().flat_map(|(id, service)| {
-                let all = service.groups().all().into_iter();
-                all.map(move |group| format!("{id}: {} {}", group.id, group.metrics()))
-            }));
-            let files = |chain: Chain| format!("{} {:?}", chain.folder.display(), chain.files());
-            let chains = Chain::find(self.folder.path(), 4).into_iter().map(files);
-            let (chains, results) = (Vec::from_iter(chains), results.into_inner());
-            let loading = cluster.client().loading().await;
-            panic!("the restore hangs: {results:#?}\n{loading:?}\n{groups:#?}\n{chains:#?}");
+            assert!(lacking(service, &known).is_empty());
         }
+        verdict
     }
 }
 
@@ -176,7 +213,7 @@ async fn every_saved_write_is_restored_also_in_the_children_of_splits_without_a_
     drives.save(&cluster, false).await;
     write_all(&client, bucket, 90..95).await;
     let root = drives.newest(&cluster, u64::MAX);
-    drives.restore(&mut cluster, root).await;
+    assert_eq!(drives.restore(&mut cluster, root).await.losses, []);
     has_first(&cluster, bucket, 90).await;
     assert_eq!(view(&cluster.client()).await.partitions.len(), 3);
     cluster.stop().await;
@@ -188,10 +225,10 @@ async fn a_round_reports_the_revision_that_a_restore_of_its_root_state_has() {
     let drives = Drives::of(&cluster);
     let before = view(&cluster.client()).await.revision;
     assert!(drives.save(&cluster, true).await);
-    let root = drives.newest(&cluster, u64::MAX);
-    let (restored, _) = root.revision_and_nas_buckets().unwrap();
+    let survey = Survey::open(drives.newest(&cluster, u64::MAX));
+    let restored = survey.root().unwrap().state.revision;
     let round = drives.recorders[0].1.revisions();
-    assert!([before, round.saved, restored, round.needed].is_sorted());
+    assert!([before, round.needed, round.saved, restored].is_sorted());
     drop(drives);
     cluster.stop().await;
 }
@@ -225,7 +262,8 @@ async fn a_restore_stops_at_the_given_time_and_at_a_torn_end() {
             std::fs::write(path, &bytes[..bytes.len() - 1]).unwrap();
         }
         let root = drives.newest(&cluster, if tears { u64::MAX } else { time });
-        drives.restore(&mut cluster, root).await;
+        let verdict = drives.restore(&mut cluster, root).await;
+        assert_eq!(verdict.completeness == Completeness::Incomplete, tears);
         has_first(&cluster, bucket, 10).await;
         let recovery = view(&cluster.client()).await.recovery.unwrap();
         assert!(recovery.backup_ms <= time, "the loss is not reported");
@@ -281,12 +319,60 @@ async fn the_partitions_of_a_full_backup_are_spread_over_the_nodes() {
     }
     let folder = drives.folder.path().join("backup");
     write(&*client, &folder, &Env::real()).await.unwrap();
-    drives
-        .restore(&mut cluster, SavedRoot::of_backup(&folder).unwrap())
-        .await;
+    let places = Places {
+        named: Some(folder),
+        ..drives.newest(&cluster, u64::MAX)
+    };
+    assert_eq!(drives.restore(&mut cluster, places).await.losses, []);
     assert!(cluster.services().all(|(_, service)| {
         (service.groups().all().iter()).any(|group| group.id != PartitionId::ROOT)
     }));
     has_first(&cluster, bucket, 30).await;
+    cluster.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_range_without_its_files_is_named_and_sets_no_neighbour_back() {
+    // With the parent's older states the range keeps its first keys, and without them it is empty.
+    for has_history in [true, false] {
+        let (mut cluster, bucket) = start(1).await;
+        let (mut drives, client) = (Drives::of(&cluster), cluster.client());
+        write_all(&client, bucket, 0..20).await;
+        if has_history {
+            until("all is saved", async || drives.save(&cluster, true).await).await;
+        }
+        split(&cluster, &client, bucket, &key(10)).await;
+        put(&*client, bucket, "0", 99, bytes(99))
+            .await
+            .unwrap()
+            .unwrap();
+        write_all(&client, bucket, 20..30).await;
+        until("all is saved", async || drives.save(&cluster, true).await).await;
+        let chains = Chain::find(&drives.backups(1), 0).into_iter();
+        let child = chains.max_by_key(|chain| chain.group).unwrap();
+        std::fs::remove_dir_all(child.folder).unwrap();
+        let places = drives.newest(&cluster, u64::MAX);
+        let verdict = drives.restore(&mut cluster, places).await;
+        let [loss] = &verdict.losses[..] else {
+            panic!("{verdict:?}")
+        };
+        assert_eq!(loss.range.start.parts(), Some((bucket, key(10))));
+        has_first(&cluster, bucket, if has_history { 20 } else { 10 }).await;
+        assert_eq!(get(&*cluster.client(), bucket, "0").await, Some(bytes(99)));
+        cluster.stop().await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_full_backup_serves_where_it_is_newer_than_the_saved_changes() {
+    let (mut cluster, bucket) = start(1).await;
+    let (mut drives, client) = (Drives::of(&cluster), cluster.client());
+    until("all is saved", async || drives.save(&cluster, true).await).await;
+    write_all(&client, bucket, 0..10).await;
+    let folder = drives.backups(1).join("backup-1");
+    write(&*client, &folder, &Env::real()).await.unwrap();
+    let places = drives.newest(&cluster, u64::MAX);
+    assert_eq!(drives.restore(&mut cluster, places).await.losses, []);
+    has_first(&cluster, bucket, 10).await;
     cluster.stop().await;
 }

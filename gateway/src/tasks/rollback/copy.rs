@@ -25,7 +25,12 @@ use crate::tasks::tiering::await_online;
 pub(super) async fn write(key: &Key<'_>, found: FetchedObject) -> Step {
     let store = key.task.store();
     let old = &found.record;
-    quota::check(store, (key.bucket, &key.at.key), (Addition::Object, old.len)).await?;
+    quota::check(
+        store,
+        (key.bucket, &key.at.key),
+        (Addition::Object, old.len),
+    )
+    .await?;
     await_online(store, old).await?;
     let storage = class::of_rewrite(store, key.bucket, old.extensions());
     let mut extensions = Extensions::default();
@@ -84,7 +89,13 @@ impl NewVersion<'_> {
         let len = self.old().stored_len();
         let relocation = Relocation::begin(task, at, redundancy, len - from).await;
         let relocation = relocation.map_err(failed)?;
-        let source = read_patiently(task.store(), at, self.found.clone(), from..len, Some(PATIENCE));
+        let source = read_patiently(
+            task.store(),
+            at,
+            self.found.clone(),
+            from..len,
+            Some(PATIENCE),
+        );
         Ok((relocation, source.await?.fuse().boxed()))
     }
 
@@ -127,7 +138,9 @@ impl NewVersion<'_> {
 
     /// Copies the parts through an upload, which the next attempt of the job continues.
     async fn upload(&self) -> Step {
-        let Key { task, bucket, at, .. } = self.key;
+        let Key {
+            task, bucket, at, ..
+        } = self.key;
         let old = self.old();
         let upload = UploadId::new(u128::from(task.id().0) << 64 | u128::from(old.stamp.get()));
         let outcome = match self.stage(upload).await {
@@ -151,7 +164,10 @@ impl NewVersion<'_> {
             checksum: None,
         };
         let create = create.with(self.extensions.clone());
-        if let Err(refusal) = task.commit(self.key.write(create, Change::Internal)).await? {
+        if let Err(refusal) = task
+            .commit(self.key.write(create, Change::Internal))
+            .await?
+        {
             return Ok(Err(refusal));
         }
         let lens = self.old().stored_parts();
@@ -217,7 +233,12 @@ impl NewVersion<'_> {
             conditions: self.key.unchanged(),
         };
         let checksums = old.extensions().part_checksums().map(<[_]>::to_vec);
-        let op = op.with(checksums.map(Extension::PartChecksums).into_iter().collect());
+        let op = op.with(
+            checksums
+                .map(Extension::PartChecksums)
+                .into_iter()
+                .collect(),
+        );
         Ok(self.key.task.commit(self.creation(op)).await?.map(drop))
     }
 }

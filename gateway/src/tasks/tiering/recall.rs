@@ -10,7 +10,9 @@ use enfilade_placement::{RequestId, UploadId, VolumeKind};
 use super::archive::await_online;
 use super::place::{Version, refused};
 use crate::jobs::JobError;
-use crate::jobs::relocation::{BLOB_MIN, PARTS_MAX, Redundancy, Relocation, relocation_failed, staged_parts};
+use crate::jobs::relocation::{
+    BLOB_MIN, PARTS_MAX, Redundancy, Relocation, relocation_failed, staged_parts,
+};
 use crate::path::settings::PathSettings;
 use crate::path::types::ReadStream;
 use crate::store::targets::Route;

@@ -165,7 +165,11 @@ impl Recovery<'_> {
 
     /// Whether a restore has undone the write of a version. One that the cluster holds was only
     /// changed later, and may have a stronger lock.
-    async fn is_undone(&self, bucket: Option<&Bucket>, manifest: &Manifest) -> Result<bool, JobError> {
+    async fn is_undone(
+        &self,
+        bucket: Option<&Bucket>,
+        manifest: &Manifest,
+    ) -> Result<bool, JobError> {
         let store = self.task.store();
         let until_ms = undone::until_ms(store, &manifest.name);
         if until_ms.is_none_or(|until_ms| manifest.modified_ms <= until_ms) {

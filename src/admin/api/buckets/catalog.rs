@@ -61,7 +61,10 @@ pub(in crate::api) fn routes() -> Vec<Route> {
         ),
         post("/buckets/{name}/rollback", Write, super::rollback::start)
             .about("Returns a versioned bucket to an earlier time (`bucket rollback`).")
-            .fails(409, "The bucket keeps no versions of that time, or is being rolled back."),
+            .fails(
+                409,
+                "The bucket keeps no versions of that time, or is being rolled back.",
+            ),
         post("/buckets/{name}/import", Write, super::import::start).about(
             "Imports a remote bucket (`bucket import`). The response is the job that lists \
              the source.",

@@ -69,7 +69,7 @@ async fn set(
                  see `enfilade tier list`"
             )));
         }
-        edits.push(mirror::set_tier(name));
+        edits.extend(mirror::set_tier(&*cluster.view().await?, &documents, name));
     }
     if !edits.is_empty() {
         let expected = None;

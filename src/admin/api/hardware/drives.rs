@@ -78,7 +78,9 @@ async fn fail(
     if let Some(drive) = topology.drives.get_mut(&id) {
         drive.state = DriveState::Replaced;
     }
-    let present = before.is_present(id);
+    // Nothing can be read from a drive that its node does not have, so it cannot be drained.
+    let is_given_up = request.force && facts.unreported.drives.contains(&id);
+    let present = before.is_present(id) && !is_given_up;
     let live = facts.volumes.iter();
     let live = live.filter(|one| one.state != VolumeState::Retired && one.member_of(id).is_some());
     let (mut unreadable, mut stranded, mut at_risk) = (0usize, 0usize, 0usize);

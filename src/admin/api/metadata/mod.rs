@@ -3,4 +3,3 @@
 pub(super) mod groups;
 pub(super) mod inline_moves;
 pub(crate) mod recovery;
-mod stubs;

@@ -10,17 +10,16 @@ use enfilade_core::api::root::{RootCommand, RootView};
 use enfilade_gateway::jobs::{self, JobSpec};
 use enfilade_placement::{BucketId, Drive, EnclosureState};
 use enfilade_recovery::inventory::Inventory;
-use enfilade_recovery::{check, extents, undo};
+use enfilade_recovery::{check, extents, online, undo};
 use http::Method;
 use tokio::time::{Instant, timeout};
 
-use super::stubs;
 use crate::api::buckets::catalog::bucket_id;
 use crate::api::error::{AdminError, Reply};
 use crate::api::extract::{Cluster, Json, Param, RawBody};
 use crate::api::table::Access::{Read, Write};
 use crate::api::table::{Route, get, internal, post};
-use crate::model::recovery::{FinishRequest, GonePage, NewerPage, NewerRequest, Recovery};
+use crate::model::recovery::{FinishRequest, GonePage, NewerPage, NewerRequest, Recovery, Verdict};
 use crate::{model, status};
 
 /// The timeout for a page, which queries drives for hundreds of blobs.
@@ -37,8 +36,8 @@ pub(in crate::api) fn routes() -> Vec<Route> {
     vec![
         internal(Method::POST, "/export", Write, export)
             .about("Returns a part of the metadata, in binary (`meta backup`)."),
-        internal(Method::POST, "/backups/newest", Write, stubs::newest)
-            .about("Describes the newest saved state on this process's drives.")
+        internal(Method::POST, "/restore/holdings", Write, holdings)
+            .about("Describes this process's sources for the restore that is under way.")
             .for_peers(),
         get("/restore", Read, progress)
             .about("Returns the state of recovery (`meta restore status`)."),
@@ -59,7 +58,37 @@ async fn export(cluster: Cluster, RawBody(body): RawBody) -> Result<Response, Ad
 }
 
 async fn progress(cluster: Cluster) -> Reply<Recovery> {
-    describe(&cluster).await.map(Json)
+    let mut recovery = describe(&cluster).await?;
+    if recovery.state == "recovering" && !recovery.loading {
+        recovery.verdict = Some(verdict(&cluster).await?);
+    }
+    if recovery.loading {
+        let (services, view) = (cluster.admin.services()?, cluster.view().await?);
+        recovery.load_failures = online::failures(&services, &view).await;
+    }
+    Ok(Json(recovery))
+}
+
+async fn holdings(cluster: Cluster) -> Response {
+    Json(cluster.admin.holdings.lock().clone()).into_response()
+}
+
+async fn verdict(cluster: &Cluster) -> Result<Verdict, AdminError> {
+    let verdict = online::verdict(&cluster.admin.services()?).await;
+    verdict.map_err(AdminError::unavailable)
+}
+
+/// Refuses unless the restore is complete. It first waits a while for checks that are running.
+async fn require_complete(cluster: &Cluster, force: bool) -> Result<(), AdminError> {
+    let deadline = Instant::now() + REPORTS_TIMEOUT;
+    loop {
+        let verdict = verdict(cluster).await?;
+        if verdict.pending.is_empty() || !verdict.losses.is_empty() || Instant::now() > deadline {
+            let refusal = online::refusal(&verdict, force);
+            return refusal.map_or(Ok(()), |text| Err(AdminError::conflict(text)));
+        }
+        tokio::time::sleep(REPORTS_POLL).await;
+    }
 }
 
 async fn describe(cluster: &Cluster) -> Result<Recovery, AdminError> {
@@ -135,9 +164,8 @@ async fn finish(cluster: Cluster, Json(request): Json<FinishRequest>) -> Reply<R
              meta restore status`",
         ));
     }
-    if !request.allow_lost_stubs {
-        // Loading the partitions may have set the time of the restored state back.
-        stubs::check(&cluster, &*cluster.view().await?, request.force).await?;
+    if view.is_recovering() && !request.allow_lost_writes && !request.allow_lost_stubs {
+        require_complete(&cluster, request.force).await?;
     }
     if Level::new(view.level) >= Level::THIRD {
         let recorded = cluster.admin.record_copy(Level::THIRD).await;
@@ -176,6 +204,9 @@ pub(crate) fn awaits_reports(view: &RootView) -> bool {
 async fn await_reports(cluster: &Cluster) -> Result<(), AdminError> {
     let deadline = Instant::now() + REPORTS_TIMEOUT;
     while awaits_reports(&*cluster.view().await?) {
+        if online::have_told(&cluster.admin.services()?, &*cluster.view().await?).await {
+            break;
+        }
         if Instant::now() > deadline {
             return Err(AdminError::unavailable(
                 "cannot compare the drives with the metadata: some have not reported their shards \

@@ -195,9 +195,9 @@ async fn the_described_permissions_are_enforced() {
     );
     assert_eq!(
         for_peers.join(" "),
-        "/activity/local/requests /activity/local/top /backups /backups /backups/newest \
-         /directory /directory /keyring/exchange /local /local/events /local/locate \
-         /local/traffic /local/version"
+        "/activity/local/requests /activity/local/top /backups /backups /directory /directory \
+         /keyring/exchange /local /local/events /local/locate /local/traffic /local/version \
+         /restore/holdings"
     );
 }
 

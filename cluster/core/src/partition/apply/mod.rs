@@ -34,6 +34,15 @@ pub(super) fn key(rows: &mut KeyRows<'_, '_>, op: &KeyOp) -> Result<Outcome, Row
         KeyOp::Fenced { op, .. } => op,
         op => op,
     };
+    if let Some(stamp) = op.expected_newest() {
+        let is_newest = match rows.latest()? {
+            Some(latest) => latest.stamp == stamp,
+            None => rows.older(stamp)?.is_some() && rows.is_newest(stamp)?,
+        };
+        if !is_newest {
+            return Ok(Err(Refusal::PreconditionFailed));
+        }
+    }
     let KeyOp::Publish { op, messages } = op else {
         return change(rows, op);
     };
@@ -153,9 +162,12 @@ fn write(
 fn fails(conditions: &Conditions, current: Option<&ObjectRecord>) -> Option<Refusal> {
     let names = |etags: &ETags, current: &ObjectRecord| match etags {
         ETags::Any => true,
+        ETags::Newest(stamp) => *stamp == current.stamp,
         ETags::These(etags) => etags.contains(&current.etag),
     };
     match (&conditions.if_match, current) {
+        // The dispatcher has checked it.
+        (Some(ETags::Newest(_)), _) => {}
         (Some(_), None) => return Some(Refusal::NoSuchKey),
         (Some(etags), Some(current)) if !names(etags, current) => {
             return Some(Refusal::PreconditionFailed);

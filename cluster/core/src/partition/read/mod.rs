@@ -390,7 +390,8 @@ pub fn unread_garbage(
                 tracing::trace!(target: "guard", "garbage is kept during its grace period");
                 return Ok(typed::go_on_while(false));
             };
-            let is_due = garbage.is_migrated() || garbage.since.0.saturating_add(deleted_ms) <= now.0;
+            let is_due =
+                garbage.is_migrated() || garbage.since.0.saturating_add(deleted_ms) <= now.0;
             if is_due && garbage.pending & bit(member) != 0 && !is_needed(&garbage) {
                 due.push(GarbageEntry {
                     sequence,

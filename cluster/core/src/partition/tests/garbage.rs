@@ -122,7 +122,13 @@ fn garbage_behind_the_blobs_that_reads_need_is_collected() {
     let unread = |machine: &Machine, spare| {
         let needs = needs.into();
         let retention = Retention { spare, needs };
-        read::unread_garbage(&machine.rows, &query, (GARBAGE_GRACE_MS, GARBAGE_GRACE_MS), Some(&retention)).unwrap()
+        read::unread_garbage(
+            &machine.rows,
+            &query,
+            (GARBAGE_GRACE_MS, GARBAGE_GRACE_MS),
+            Some(&retention),
+        )
+        .unwrap()
     };
     assert_eq!(unread(&machine, hour), []);
     let entries = unread(&machine, Duration::ZERO);

@@ -95,6 +95,7 @@ impl Model {
         let current = self.object(key).map(|version| &version.etag);
         let names = |etags: &ETags, etag: &String| match etags {
             ETags::Any => true,
+            ETags::Newest(_) => unreachable!("the model makes no such condition"),
             ETags::These(these) => these.iter().any(|one| one == etag),
         };
         if let Some(etags) = &conditions.if_match {

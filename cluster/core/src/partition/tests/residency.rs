@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use enfilade_crypto::frame::stored_len;
-use enfilade_placement::{BlobId, Stamp, UploadId};
+use enfilade_placement::{BlobId, Epoch, Stamp, UploadId, VolumeId};
 use proptest::collection::vec;
 use proptest::prelude::{ProptestConfig, any, proptest};
 
@@ -11,8 +11,11 @@ use super::harness::{
     BUCKET, GROUP, Machine, at, bytes_of, condemn, create_upload, delete, etag, inline, put,
     put_part, striped,
 };
-use crate::api::command::{ChosenPart, Conditions, KeyOp, KeyReply, Outcome, Refusal, Versioning};
+use crate::api::command::{
+    ChosenPart, Conditions, ETags, KeyOp, KeyReply, Outcome, PartitionCommand, Refusal, Versioning,
+};
 use crate::api::extension::{Amendment, Encryption, Extension, Extensions, KeySource};
+use crate::api::garbage::{GarbageAck, GarbageEntry, GarbageQuery};
 use crate::api::record::{Attributes, Blob, ObjectRecord};
 use crate::api::residency::{COPIES_MAX, CopyState, NewContent, RemoteId, Restore};
 use crate::api::work::{Item, Queue, RemoteUsage};
@@ -131,6 +134,72 @@ pub(super) fn released(name: &str, confirmed: bool) -> Item {
 /// A blob whose extents do not fit in a record.
 pub(super) fn heavy(id: u128, len: u64) -> Blob {
     striped(id, len, &[1; 70])
+}
+
+/// PROTOCOLS 20.
+#[test]
+fn only_migrated_blobs_get_the_short_grace_and_their_entries_still_end() {
+    let mut machine = Machine::new();
+    machine.put("k", striped(1, 500, &[1]));
+    let stamp = machine.put("k", striped(2, 500, &[1]));
+    machine.premigrate(stamp, COLD, "a");
+    let (class, keep) = (COLD, Vec::new());
+    assert_eq!(
+        machine.amend(stamp, Amendment::Migrate { class, keep }),
+        DONE
+    );
+    let query = GarbageQuery {
+        partition: GROUP,
+        shards: vec![(VolumeId::new(1), 0)],
+        limit: 10,
+        spare: std::time::Duration::ZERO,
+    };
+    let due =
+        |machine: &Machine| read::unread_garbage(&machine.rows, &query, (30, 600), None).unwrap();
+    for (elapsed_ms, expected) in [(29, &[][..]), (1, &[2]), (570, &[1, 2])] {
+        machine.tick(elapsed_ms);
+        let blobs = Vec::from_iter(due(&machine).iter().map(|entry| entry.blob.get()));
+        assert_eq!(blobs, expected);
+    }
+    let ack = |entry: GarbageEntry| GarbageAck {
+        sequence: entry.sequence,
+        volume: entry.volume,
+        epoch: Epoch::FIRST,
+        members: (0..116).collect(),
+    };
+    let acks = due(&machine).into_iter().map(ack).collect();
+    assert_eq!(machine.command(PartitionCommand::AckGarbage(acks)), DONE);
+    assert_eq!(
+        read::old_garbage(&machine.rows, GROUP, None, 0, 10)
+            .unwrap()
+            .0
+            .len(),
+        0
+    );
+}
+
+#[test]
+fn a_condition_on_the_newest_version_notices_equal_bytes_and_further_markers() {
+    let mut machine = Machine::new();
+    machine.versioning(Versioning::Enabled);
+    let delete_if = |stamp| KeyOp::Delete {
+        version: None,
+        conditions: Conditions {
+            if_match: Some(ETags::Newest(Stamp::new(stamp))),
+            if_none_match: None,
+        },
+        modified_ms: 1,
+    };
+    let failed = Err(Refusal::PreconditionFailed);
+    assert_eq!(machine.op("k", delete_if(1)), failed);
+    let first = machine.put("k", inline(1, 5));
+    let mut newest = machine.put("k", inline(2, 5));
+    let mut older = first;
+    for _ in 0..3 {
+        assert_eq!(machine.op("k", delete_if(older)), failed);
+        assert!(machine.op("k", delete_if(newest)).is_ok());
+        older = std::mem::replace(&mut newest, machine.versions()[0].stamp.get());
+    }
 }
 
 #[test]

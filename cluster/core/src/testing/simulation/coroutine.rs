@@ -42,6 +42,8 @@ impl<T: 'static> Thread<T> {
     fn new(work: impl FnOnce() -> T + 'static) -> Self {
         let stack = STACKS.with_borrow_mut(Vec::pop);
         let stack = stack.unwrap_or_else(|| DefaultStack::new(STACK_BYTES).expect("a stack"));
+        // A coroutine's closure may have at most 1 KiB.
+        let work = Box::new(work);
         Self(Some(Coroutine::with_stack(stack, |yielder, waker| {
             RUNNING.set(Some((NonNull::from(yielder), waker)));
             work()

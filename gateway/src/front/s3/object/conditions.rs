@@ -175,6 +175,7 @@ fn etags(value: &str) -> ETags {
 fn names(condition: &ETags, etag: &str) -> bool {
     match condition {
         ETags::Any => true,
+        ETags::Newest(_) => false,
         ETags::These(tags) => tags.iter().any(|tag| tag == etag),
     }
 }
