@@ -67,6 +67,7 @@ items! {
     Failover 6 [Replication],
     BackUp 15 [],
     Restore 12 [BackUp],
+    UndoSync 10 [],
     Recover 6 [TierMoves],
     Claim 6 [Recover],
     // Faults.
@@ -90,6 +91,7 @@ items! {
     EarlyOrphans 20 [],
     LostMetadata 15 [],
     OldMetadata 6 [Restore],
+    Disaster 15 [],
     ClockJump 25 [],
     WrongClock 35 [],
     SlowClient 20 [],
@@ -175,14 +177,14 @@ impl Plan {
         if items.contains(&Item::RaiseLevel) || items.contains(&Item::SmallDrives) {
             items.retain(|item| !TRANSFERS.contains(item));
         }
+        // A rollback needs room for its copies.
+        if items.contains(&Item::SmallDrives) {
+            items.remove(&Item::UndoSync);
+        }
         // Tiers and TLS are set up before the upgrade, at a level that lacks these.
         if items.contains(&Item::RaiseLevel) {
             items.remove(&Item::TierChecksums);
             items.remove(&Item::Tls);
-        }
-        // A restore still orders backups by the clocks that dated them.
-        if items.contains(&Item::BackUp) {
-            items.remove(&Item::WrongClock);
         }
         // Below level 4, one wrong clock can expire data.
         if items.contains(&Item::RaiseLevel) {
@@ -202,6 +204,11 @@ impl Plan {
 
     pub(crate) fn has(&self, item: Item) -> bool {
         self.items.contains(&item)
+    }
+
+    /// Whether the metadata is restored.
+    pub(crate) fn restores(&self) -> bool {
+        self.has(Item::Restore) || self.has(Item::Disaster)
     }
 
     /// Those of `items` that the seed has chosen.

@@ -40,6 +40,7 @@ seeds! {
     a_seed_with_a_failover_and_a_restore_passes: run(540965),
     a_seed_with_small_drives_and_an_upgrade_passes: run(1809852),
     a_seed_with_a_second_loss_and_old_metadata_passes: run(271288),
+    a_seed_with_a_disaster_and_a_rollback_passes: run(212429),
 }
 
 #[test]

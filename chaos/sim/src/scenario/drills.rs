@@ -38,6 +38,9 @@ impl Scenario {
         if !self.plan.among(&TRANSFERS).is_empty() {
             self.beside_clients(self.drill_transfers()).await?;
         }
+        if has(Item::UndoSync) {
+            self.beside_clients(self.undo_sync()).await?;
+        }
         let allows_nas = !has(Item::RaiseLevel) && !has(Item::SmallDrives);
         if has(Item::Split) && has(Item::Versions) && allows_nas {
             self.beside_clients(self.drill_nas()).await?;

@@ -2,6 +2,7 @@
 
 mod attributes;
 mod audit;
+mod disaster;
 mod drills;
 mod endure;
 mod faults;
@@ -15,6 +16,7 @@ mod recovery;
 mod settle;
 mod setup;
 mod transfers;
+mod undo;
 mod workload;
 
 use std::cell::{Cell, RefCell, RefMut};
@@ -168,6 +170,7 @@ impl Scenario {
         self.check_replicas().await?;
         self.fail_over().await?;
         self.restore().await?;
+        self.restore_under_fire().await?;
         self.check_redundancy().await?;
         let owner = self.recover().await?;
         self.empty(owner).await?;

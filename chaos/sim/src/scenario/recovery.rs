@@ -72,26 +72,43 @@ impl Scenario {
         let (hosts, first) = (self.hosts(), rolls_forward.unwrap_or(Host(1)));
         join_all(hosts.iter().map(|host| self.world.power_off(*host))).await;
         self.occur(Item::Restore, first);
-        let process = self.world.process(first);
         if rolls_forward.is_some() {
-            let drives = Vec::from_iter(process.drives.iter().map(|drive| drive.folder.clone()));
-            enfilade::simulation::roll_forward(&process.config, &drives).await?;
+            self.roll_forward(first).await?;
         } else {
-            enfilade::simulation::restore(Path::new(BACKUP), &process.config).await?;
+            let config = &self.world.process(first).config;
+            enfilade::simulation::restore(Path::new(BACKUP), config).await?;
         }
-        self.world.monitor.replace(Monitor::default());
-        self.world.start(first).await;
-        self.within(30, async || Admin(first).get("restore").await)
-            .await?;
-        for host in hosts.into_iter().filter(|host| *host != first) {
-            self.world.start(host).await;
-        }
+        self.start_restored(first, &hosts).await?;
         let finish = async || ADMIN.post("restore/finish", json!({})).await;
         let finished = self.until("the restore can be finished", finish).await?;
         if finished["expiry_paused"] == true {
             let resume = async || ADMIN.post("jobs/lifecycle/resume", json!({})).await;
             self.within(30, resume).await?;
         }
+        self.resume_service().await
+    }
+
+    /// Runs `meta restore --latest` on a host.
+    pub(super) async fn roll_forward(&self, host: Host) -> Result<()> {
+        let process = self.world.process(host);
+        let drives = Vec::from_iter(process.drives.iter().map(|drive| drive.folder.clone()));
+        enfilade::simulation::roll_forward(&process.config, &drives).await
+    }
+
+    /// Starts the host that was restored, and then the others.
+    pub(super) async fn start_restored(&self, first: Host, hosts: &[Host]) -> Result<()> {
+        self.world.monitor.replace(Monitor::default());
+        self.world.start(first).await;
+        self.within(30, async || Admin(first).get("restore").await)
+            .await?;
+        for host in hosts.iter().filter(|host| **host != first) {
+            self.world.start(*host).await;
+        }
+        Ok(())
+    }
+
+    /// Takes the tiers back after a restore, and reads everything.
+    pub(super) async fn resume_service(&self) -> Result<()> {
         if self.plan.has(Item::TierMoves) {
             self.take_over(ADMIN, &TIERS).await?;
             self.repair_tiers(ADMIN, &TIERS).await?;

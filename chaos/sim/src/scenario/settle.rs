@@ -240,7 +240,7 @@ impl Scenario {
             // A version that expired between a restore and the claim keeps its copy (PROTOCOLS 9).
             let mut notes = sweep["notes"].as_array().into_iter().flatten();
             let has_expired = |note: &Value| note.to_string().contains(EXPIRING);
-            if sweep["failed"] != 0 && self.plan.has(Item::Restore) && notes.all(has_expired) {
+            if sweep["failed"] != 0 && self.plan.restores() && notes.all(has_expired) {
                 self.run_job(admin, &format!("tiers/{tier}/recover"), json!({}))
                     .await?;
             } else {
@@ -292,7 +292,7 @@ impl Scenario {
         self.until("everything can be deleted", delete).await?;
         // Blobs that a restore left unreferenced, or that came back with a snapshot, wait for the
         // monthly reference check.
-        if self.plan.has(Item::Restore) || self.plan.has(Item::Rollback) {
+        if self.plan.restores() || self.plan.has(Item::Rollback) {
             for time in [8 * DAY, 31 * DAY] {
                 self.idle(time).await;
                 self.wait(5).await;
@@ -362,7 +362,7 @@ pub(super) async fn abort_uploads(gateway: Host, bucket: &str) -> Result<()> {
 }
 
 /// Deletes the uploads and the versions of a bucket, outside the history.
-async fn delete_all(gateway: Host, bucket: &str) -> Result<()> {
+pub(super) async fn delete_all(gateway: Host, bucket: &str) -> Result<()> {
     abort_uploads(gateway, bucket).await?;
     let listing = request("GET", bucket)
         .query("versions", "")

@@ -1,11 +1,12 @@
 //! A drive of the simulation: the engine's in-memory drive, which here also takes time to sync,
-//! hangs, misreads, disappears and goes back in time. Backups and the move journal go to a real
-//! folder.
+//! hangs, misreads, disappears and goes back in time. Backups, saved changes and the move journal
+//! are [plain files](super::files) in its folder.
 
 use std::collections::BTreeMap;
-use std::io::IoSlice;
+use std::fs;
+use std::io::{self, IoSlice};
 use std::ops::Range;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
@@ -85,7 +86,7 @@ impl SimDrive {
             pending: None,
         };
         superblock::store(&memory, &superblock)?;
-        std::fs::create_dir_all(&folder)?;
+        fs::create_dir_all(&folder)?;
         Ok(Self {
             id,
             memory,
@@ -111,7 +112,20 @@ impl SimDrive {
 
     /// Takes the drive out of its slot, or puts it back.
     pub(crate) fn set_absent(&self, is_absent: bool) {
-        self.state.is_absent.store(is_absent, Ordering::Relaxed);
+        if self.state.is_absent.swap(is_absent, Ordering::Relaxed) == is_absent {
+            return;
+        }
+        // A file in the place of the folder lets every access fail.
+        let (folder, aside) = (&self.folder, self.folder.with_extension("absent"));
+        let moved = match is_absent {
+            true => fs::rename(folder, aside)
+                .and_then(|()| fs::write(folder, ""))
+                .and_then(|()| sync_parent(folder)),
+            false => fs::remove_file(folder)
+                .and_then(|()| fs::rename(aside, folder))
+                .and_then(|()| sync_parent(folder)),
+        };
+        moved.expect("the folder of a drive can be moved");
     }
 
     /// Lets the first bytes of each proven append read wrong, until [`Self::read_right`]. Returns
@@ -158,6 +172,10 @@ impl SimDrive {
         let log = |name: String| self.memory.content(&name).map(|content| (name, content));
         names.filter_map(log).collect()
     }
+}
+
+fn sync_parent(path: &Path) -> io::Result<()> {
+    fs::File::open(path.parent().unwrap_or(path))?.sync_all()
 }
 
 /// The starts of the payloads that a later record proves synced. Damage to any other looks like a

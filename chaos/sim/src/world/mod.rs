@@ -1,6 +1,7 @@
 //! The hosts of a simulation, and the loop that runs them.
 
 pub(crate) mod drive;
+pub(crate) mod files;
 pub(crate) mod machine;
 pub(crate) mod network;
 pub(crate) mod process;
@@ -149,6 +150,8 @@ impl World {
                     drive.memory.crash(rand::random());
                 }
                 self.end(host, || sim.crash(host.ip()));
+                let cut = files::cut_power(&process.config.folder, &process.meta_folder());
+                cut.expect("the files of a host can be changed");
             }
             Order::Calm => sim.set_max_message_latency(LATENCY_MIN),
             Order::Jump(time) => {

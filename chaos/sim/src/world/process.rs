@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::drive::SimDrive;
 use super::network::Stall;
-use super::{ADMIN_PORT, Host, META_PORT, S3_PORT, SHARD_PORT, trace};
+use super::{ADMIN_PORT, Host, META_PORT, S3_PORT, SHARD_PORT, files, trace};
 use crate::client::{PASSWORD, USER};
 
 /// The hardware and the roles of a process.
@@ -83,6 +83,7 @@ impl Process {
             config["limits"]["orphan_interval"] = json!("5s");
         }
         config["roles"] = json!(roles);
+        files::sync_all(&folder)?;
         Ok(Self {
             host,
             config: serde_json::from_value(config)?,
