@@ -108,7 +108,7 @@ pub(crate) async fn prepare(args: &UpArgs, env: &Env) -> Result<PreparedFolder> 
 fn identify(layout: &Layout, args: &UpArgs, env: &Env) -> Result<(Description, Token)> {
     let requested = TopologyFlags::from(args);
     let described = Description::read(layout)?;
-    let kept = Token::from_file(layout.token())?;
+    let kept = Token::from_file(&layout.token())?;
     let (description, token) = match (described, kept) {
         (Some(description), Some(token)) => {
             description.check_flags(requested)?;
