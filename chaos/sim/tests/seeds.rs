@@ -41,6 +41,7 @@ seeds! {
     a_seed_with_small_drives_and_an_upgrade_passes: run(1809852),
     a_seed_with_a_second_loss_and_old_metadata_passes: run(271288),
     a_seed_with_a_disaster_and_a_rollback_passes: run(212429),
+    a_seed_whose_drive_returns_with_a_volume_that_a_restore_lost_passes: run(40014),
 }
 
 #[test]

@@ -12,6 +12,7 @@ use std::sync::Arc;
 
 use enfilade_core::api::error::MetadataError;
 use enfilade_core::api::record::Place;
+use enfilade_core::api::restore::FIRST_LIFE;
 use enfilade_core::api::root::{LedgerQuery, LedgerRange, RootCommand, RootRefusal};
 use enfilade_placement::{BlobId, DriveId, DriveState, Generation, VolumeId, VolumeState};
 use futures::stream::{self, StreamExt};
@@ -98,10 +99,13 @@ async fn reconcile_one(
     };
     for shard in shards {
         let key = shard.key;
-        // Never drop a shard because its volume is unknown: the root state may be stale (PROTOCOLS
-        // 9).
         let unsettled = || RejoinError::Unsettled(key.volume);
-        let volume = volumes.get(&key.volume).ok_or_else(unsettled)?;
+        let volume = match volumes.get(&key.volume) {
+            Some(volume) => volume,
+            // It is newer than a restored state, which keeps its shard for a week (PROTOCOLS 9).
+            None if context.node.identity().incarnation > FIRST_LIFE => continue,
+            None => return Err(unsettled()),
+        };
         let ours = volume.members.get(usize::from(key.member)) == Some(&Some(engine.id()));
         match volume.state {
             // `fence.rs` drops these later, even if the volume has been reopened.
