@@ -575,8 +575,10 @@ async fn writes_that_were_not_saved_come_from_a_surviving_store_or_need_consent(
     client.create_bucket().bucket(BUCKET).send().await.unwrap();
     until_saved(&cluster).await;
     cluster.kill_all().await;
-    let changes = |id| data.join(format!("enclosures/{id}/drives/0/meta-backups/changes"));
-    let files = (1..=3).flat_map(|id| all_files(&changes(id)));
+    let changes = |id: u32| data.join(format!("enclosures/{id}/drives/0/meta-backups/changes"));
+    // More than m+1 enclosures may save while the drives attach.
+    let chains = || (1..=4).map(changes).filter(|folder| folder.exists());
+    let files = chains().flat_map(|folder| all_files(&folder));
     let before = Vec::from_iter(files.map(|file| (std::fs::read(&file).unwrap(), file)));
     cluster.up().await;
     put(&cluster.client(), BUCKET, "unsaved", &body(1)).await;
@@ -586,7 +588,7 @@ async fn writes_that_were_not_saved_come_from_a_surviving_store_or_need_consent(
         .unwrap()
         .to_owned();
     cluster.kill_all().await;
-    (1..=3).for_each(|id| std::fs::remove_dir_all(changes(id)).unwrap());
+    chains().for_each(|folder| std::fs::remove_dir_all(folder).unwrap());
     for (bytes, file) in before {
         std::fs::create_dir_all(file.parent().unwrap()).unwrap();
         std::fs::write(file, bytes).unwrap();
