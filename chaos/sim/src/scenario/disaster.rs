@@ -24,7 +24,8 @@ use crate::world::{Host, files, machine};
 /// A restore has all writes that are older: two rounds of saving, and one for a new base.
 const UNSAVED_MAX: Duration = Duration::from_secs(15);
 
-/// The time that a verdict reports is at most this old, since idle groups save less often.
+/// The time that a verdict reports is at most this old, since idle groups save less often. Damaged
+/// replicas can confirm only an earlier one for a group that lacks writes.
 const REPORTED_MAX: Duration = Duration::from_secs(45);
 
 /// An object of this size has a blob, which proves its write once the drives have its mark.
@@ -233,8 +234,11 @@ impl Scenario {
         let reported = verdict["time"]
             .as_u64()
             .map(|seconds| UNIX_EPOCH + Duration::from_secs(seconds));
+        let mut losses = verdict["losses"].as_array().into_iter().flatten();
+        let is_damaged = losses.any(|loss| loss["to_time"].is_u64());
+        let is_recent = |time| is_damaged || struck - REPORTED_MAX < time;
         ensure!(
-            reported.is_none_or(|time| struck - REPORTED_MAX < time && time <= struck),
+            reported.is_none_or(|time| is_recent(time) && time <= struck),
             "the verdict is {verdict} on a loss at {struck:?}"
         );
         let holds = reported.unwrap_or(UNIX_EPOCH).max(struck - UNSAVED_MAX);
