@@ -44,6 +44,10 @@ fn loss(loss: &verdict::Loss, view: &RootView) -> Loss {
         Cause::Later(id) => format!("enclosure {id} holds later changes of group {}", loss.group),
         Cause::BeforeSplit => "only a state from before a split holds these keys".to_owned(),
         Cause::EndsEarly => "its saved changes are missing or cut short".to_owned(),
+        Cause::LaterBackup(id) => format!(
+            "its saved changes end before a full backup on enclosure {id}; unless a clock was \
+             wrong, restore the newest backup that `enfilade meta list` shows there"
+        ),
         Cause::TooLate => "this node's clock was behind, so it has changes from after the \
             requested time; restore on another node"
             .to_owned(),

@@ -201,7 +201,7 @@ impl Worker {
             keys: services.keyring.keys(),
         };
         let basis = loading.map(|one| (one.incarnation, one.revision));
-        let incarnation = view.incarnation;
+        let (incarnation, buckets) = (view.incarnation, view.buckets.clone());
         let survey = env::spawn_blocking(move || Survey::open(places)).await?;
         let now = self.env.clock.now();
         if survey.locked().is_some() && now < *self.locked_since.get_or_insert(now) + KEY_MAX {
@@ -212,6 +212,7 @@ impl Worker {
             let basis = basis.map(|((incarnation, revision), scratch)| Basis {
                 incarnation,
                 revision,
+                buckets: &buckets,
                 scratch,
             });
             let mut sources = survey.partitions(basis)?;

@@ -135,9 +135,11 @@ impl<'a> Restore<'a> {
 
     /// Reads the partitions too, with temporary stores in `scratch`.
     fn full_report(&self, scratch: &Path) -> Result<Report> {
+        let view = self.root.view.clone().unwrap_or_default();
         let basis = Basis {
             incarnation: self.root.state.incarnation,
             revision: self.root.state.revision,
+            buckets: &view.buckets,
             scratch,
         };
         Ok(self.report(&self.survey.partitions(Some(basis))?))

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use enfilade_core::backup::changes::Range;
-use enfilade_placement::{Incarnation, PartitionId};
+use enfilade_placement::{BucketId, Incarnation, PartitionId};
 
 use super::BackupError;
 use super::replay::Scratch;
@@ -96,6 +96,17 @@ impl Store {
             Ok(())
         })?;
         Ok(found)
+    }
+
+    /// The buckets of which a partition has objects.
+    pub(super) fn buckets(&self, group: PartitionId) -> io::Result<Vec<BucketId>> {
+        let mut usages = Vec::new();
+        self.rows.read(&mut |rows| {
+            usages = partition::read::usages(rows, group).map_err(io::Error::other)?;
+            Ok(())
+        })?;
+        usages.retain(|(_, usage)| usage.objects + usage.older > 0);
+        Ok(usages.into_iter().map(|(bucket, _)| bucket).collect())
     }
 
     fn applied(&self, group: PartitionId) -> io::Result<Option<LogPosition>> {

@@ -17,20 +17,16 @@ use enfilade_placement::{ClusterId, Incarnation, PartitionId};
 use super::replay::{Cut, Mark, Scratch, State, marks, range_in};
 use super::restore::unfit;
 use super::stores::Store;
-use super::verdict::{LogPosition, Medium, Request, SavedState, newest_root};
+use super::verdict::{LAG_MAX_MS, LogPosition, Medium, Request, SavedState, newest_root};
 use super::{BackupError, GroupFile, MANIFEST, Manifest, manifest, read};
 use crate::api::encoding::decode;
 use crate::api::level::Level;
-use crate::api::root::RootView;
+use crate::api::root::{Bucket, RootView};
 use crate::root::{self, documents};
 
 /// How far below a named folder chains are looked for: a tier's sealed copy has them four levels
 /// down.
 const DEPTH: u32 = 4;
-
-/// An idle group saves a point every 30 seconds. A log that ends this much earlier than another of
-/// the same node has stopped.
-const LAG_MAX_MS: u64 = 45_000;
 
 /// Where a process looks, and for what.
 #[derive(Debug, Clone, Default)]
@@ -165,6 +161,8 @@ pub struct Basis<'a> {
     pub incarnation: Incarnation,
     /// Its revision.
     pub revision: u64,
+    /// Its buckets.
+    pub buckets: &'a BTreeMap<String, Bucket>,
     /// A folder for temporary stores.
     pub scratch: &'a Path,
 }
@@ -428,9 +426,16 @@ impl Survey {
         let (Some(incarnation), Some(states)) = (incarnation, store.states(group)?) else {
             return Ok(Vec::new());
         };
+        // The store's own root replica may lag, or be missing.
+        let mut newer = store.buckets(group)?;
+        newer.retain(|id| basis.is_some_and(|it| it.buckets.values().all(|one| one.id != *id)));
+        let revision = match newer.is_empty() {
+            true => root.map_or(0, |root| root.revision),
+            false => u64::MAX,
+        };
         let [mut state, end] = states.map(|state| SavedState {
             incarnation,
-            revision: root.map_or(0, |root| root.revision),
+            revision,
             is_requested: self.places.request() == Request::Latest,
             ..state
         });

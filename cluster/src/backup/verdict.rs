@@ -3,8 +3,8 @@
 //! Each process reports the states that its stores, saved changes and backups hold. A state that
 //! cannot be loaded still proves that its writes were made.
 //!
-//! States are ordered by incarnation, by the splits of their range, and by log position. Times are
-//! only passed on for the operator, because any clock may have been wrong.
+//! States are ordered by incarnation, by the splits of their range, and by log position. Times can
+//! only raise a doubt, because any clock may have been wrong.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,6 +17,10 @@ use crate::api::key::RowPrefix;
 
 #[cfg(test)]
 mod tests;
+
+/// An idle group saves a point every 30 seconds. A log that ends this much earlier than another
+/// source has stopped.
+pub(super) const LAG_MAX_MS: u64 = 45_000;
 
 /// A place in a group's log. As in Raft, a higher one has every committed entry of a lower one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
@@ -148,6 +152,8 @@ pub enum Cause {
     BeforeSplit,
     /// All saved changes of the group are gone, or stop long before those of the others.
     EndsEarly,
+    /// This enclosure has a backup without a position, which is dated well after the loaded state.
+    LaterBackup(EnclosureId),
     /// By most clocks, the root state has writes from after the requested time.
     TooLate,
     /// The drives hold committed blobs that no record names.
@@ -356,6 +362,7 @@ pub fn judge(evidence: Evidence<'_>) -> Verdict {
         let blobs = evidence.blobs.get(&load.partition).filter(|_| needs_latest);
         let blobs = blobs.map(|count| (Cause::Blobs, 0, *count));
         let found = lack_of(load, &about, evidence.request).or(blobs);
+        let found = found.or_else(|| later_backup(load, &about, from_ms));
         let found = found.or_else(|| is_too_late(load, reports).then_some((Cause::TooLate, 0, 0)));
         losses.extend(found.map(|(cause, to_ms, count)| Loss {
             group: load.partition,
@@ -455,6 +462,16 @@ fn lack_of(load: &Load, about: &[Held<'_>], request: Request) -> Option<(Cause, 
         return (request == Request::Latest).then_some((Cause::EndsEarly, 0, 0));
     };
     (first.ends_early && logs.all(|state| state.ends_early)).then_some((Cause::EndsEarly, 0, 0))
+}
+
+/// A backup from below level 4 ranks under all saved changes, even if those have stopped before it.
+fn later_backup(load: &Load, about: &[Held<'_>], time_ms: u64) -> Option<(Cause, u64, u64)> {
+    let loaded = load.state.as_ref()?;
+    let unplaced = about.iter().filter(|(_, state)| !state.position.is_known);
+    let (enclosure, backup) = unplaced.max_by_key(|(_, state)| state.saved_ms)?;
+    let is_later = backup.saved_ms > time_ms.saturating_add(LAG_MAX_MS);
+    let cause = Cause::LaterBackup(*enclosure);
+    (loaded.medium == Medium::Changes && is_later).then_some((cause, backup.saved_ms, 0))
 }
 
 /// Whether most replicas had passed the requested time before the root state's last write. That

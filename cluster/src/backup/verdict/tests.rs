@@ -299,3 +299,24 @@ fn a_backup_alone_is_not_known_to_be_the_latest_state() {
     assert_eq!(state(Request::Latest), Completeness::Incomplete);
     assert_eq!(state(Request::Named), Completeness::Complete);
 }
+
+#[test]
+fn saved_changes_that_stop_before_a_backup_without_a_position_are_incomplete() {
+    let history = History(vec![Some(3); 3 * LEN as usize]);
+    for group in [PartitionId::ROOT, PARENT, CHILD] {
+        for (saved_ms, is_later) in [(15_000 + LAG_MAX_MS, false), (15_001 + LAG_MAX_MS, true)] {
+            let mut reports = reports(&history, &[15; 9], &[Damage::None; 9]);
+            reports[2].states.push(SavedState {
+                medium: Medium::Backup,
+                position: LogPosition::default(),
+                last_write: LogPosition::default(),
+                saved_ms,
+                ..history.state(group, 19)
+            });
+            let verdict = judged(Request::Latest, &reports[0].states[0], &reports, &[]);
+            let losses = verdict.losses.iter().map(|loss| (loss.group, loss.cause));
+            let expected = is_later.then_some((group, Cause::LaterBackup(EnclosureId::new(3))));
+            assert_eq!(Vec::from_iter(losses), Vec::from_iter(expected));
+        }
+    }
+}

@@ -115,6 +115,7 @@ impl Drives {
         let basis = Basis {
             incarnation: root.state.incarnation,
             revision: root.state.revision,
+            buckets: &root.view.as_ref().unwrap().buckets,
             scratch: self.folder.path(),
         };
         let (mut sources, mut reports) = (BTreeMap::new(), Vec::new());
@@ -217,6 +218,32 @@ async fn every_saved_write_is_restored_also_in_the_children_of_splits_without_a_
     has_first(&cluster, bucket, 90).await;
     assert_eq!(view(&cluster.client()).await.partitions.len(), 3);
     cluster.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_store_with_objects_of_a_bucket_that_the_root_state_lacks_only_proves_its_writes() {
+    let (mut cluster, bucket) = start(1).await;
+    write_all(&cluster.client(), bucket, 0..3).await;
+    let (known, scratch) = (view(&cluster.client()).await, TempDir::new().unwrap());
+    cluster.kill(1).await;
+    cluster.rest(1).await;
+    let survey = Survey::open(Places {
+        cluster: known.cluster,
+        stores: vec![cluster.folder(1).join("db")],
+        ..Places::default()
+    });
+    for buckets in [known.buckets.clone(), BTreeMap::new()] {
+        let basis = Basis {
+            incarnation: known.incarnation,
+            revision: u64::MAX - 1,
+            buckets: &buckets,
+            scratch: scratch.path(),
+        };
+        let sources = survey.partitions(Some(basis)).unwrap();
+        assert!(!sources.is_empty());
+        let is_loadable = sources.iter().any(|one| one.state.is_loadable);
+        assert_eq!(is_loadable, !buckets.is_empty());
+    }
 }
 
 #[tokio::test(start_paused = true)]
