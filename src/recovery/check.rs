@@ -28,7 +28,7 @@ use serde::{Deserialize, Serialize};
 
 use self::copies::Copies;
 use crate::Services;
-use crate::extents::{Keyed, place};
+use crate::extents::{Keyed, place, version_id};
 use crate::inventory::Inventory;
 use crate::model::recovery::GoneVersion;
 use crate::versions::VersionWalk;
@@ -283,10 +283,7 @@ pub async fn lost_copies(
             DataState::Gone => lost.push(GoneVersion {
                 bucket: name.to_owned(),
                 key: key.to_owned(),
-                version_id: match record.null_version {
-                    true => "null".to_owned(),
-                    false => record.stamp.to_string(),
-                },
+                version_id: version_id(record),
             }),
         }
     }

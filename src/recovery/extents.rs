@@ -6,7 +6,9 @@
 
 use enfilade_core::api::content::blobs_of;
 use enfilade_core::api::key::ObjectKey;
-use enfilade_core::api::query::{ListedVersion, PAGE_MAX, PartsQuery, UploadsQuery, VersionsQuery};
+use enfilade_core::api::query::{
+    ListedUpload, ListedVersion, PAGE_MAX, PartsQuery, UploadsQuery, VersionsQuery,
+};
 use enfilade_core::api::record::{Blob, Layout, ObjectRecord, Place, VersionKind};
 use enfilade_core::api::residency::CopyState;
 use enfilade_core::api::{MetadataClient, Result as MetadataResult};
@@ -89,8 +91,20 @@ async fn of_version(
         .count()
         > 0;
     let places = blobs.iter().filter_map(|blob| place(&key, blob));
-    let places = places.map(|place| BlobPlace { on_tier, ..place }).collect();
+    let places = Vec::from_iter(places.map(|place| BlobPlace {
+        on_tier,
+        version_id: Some(version_id(&found.record)),
+        ..place
+    }));
     Ok(Some((places, (key, found.record))))
+}
+
+/// The id by which clients name a version.
+pub(crate) fn version_id(record: &ObjectRecord) -> String {
+    match record.null_version {
+        true => "null".to_owned(),
+        false => record.stamp.to_string(),
+    }
 }
 
 async fn uploads(
@@ -106,30 +120,39 @@ async fn uploads(
     let listed = metadata.uploads(bucket, query).await?;
     let mut blobs = Vec::new();
     for upload in listed.uploads {
-        let at = ObjectKey::new(bucket, upload.key.clone());
-        let mut after = 0;
-        loop {
-            let query = PartsQuery {
-                upload: upload.upload,
-                after,
-                limit: PARTS,
-            };
-            let Some(page) = metadata.parts(&at, query).await? else {
-                // Completed or aborted since it was listed.
-                break;
-            };
-            let parts = page.parts.iter();
-            blobs.extend(parts.filter_map(|part| place(&upload.key, &part.blob)));
-            match page.parts.last() {
-                Some(last) if page.more => after = last.number,
-                _ => break,
-            }
-        }
+        blobs.extend(parts(metadata, bucket, &upload).await?);
     }
     Ok(Page {
         blobs,
         next: listed.next.map(|next| Cursor::Uploads(Some(next))),
     })
+}
+
+/// The locations of an upload's parts.
+pub(crate) async fn parts(
+    metadata: &dyn MetadataClient,
+    bucket: BucketId,
+    upload: &ListedUpload,
+) -> MetadataResult<Vec<BlobPlace>> {
+    let at = ObjectKey::new(bucket, upload.key.clone());
+    let (mut blobs, mut after) = (Vec::new(), 0);
+    loop {
+        let query = PartsQuery {
+            upload: upload.upload,
+            after,
+            limit: PARTS,
+        };
+        let Some(page) = metadata.parts(&at, query).await? else {
+            // Completed or aborted since it was listed.
+            return Ok(blobs);
+        };
+        let parts = page.parts.iter();
+        blobs.extend(parts.filter_map(|part| place(&upload.key, &part.blob)));
+        match page.parts.last() {
+            Some(last) if page.more => after = last.number,
+            _ => return Ok(blobs),
+        }
+    }
 }
 
 /// The location of a blob, or `None` if it is stored inline.
@@ -157,5 +180,6 @@ pub(crate) fn place(key: &str, blob: &Blob) -> Option<BlobPlace> {
         shortened: *layout == Layout::Shortened,
         extents: extents.iter().map(extent).collect(),
         on_tier: false,
+        version_id: None,
     })
 }

@@ -17,6 +17,7 @@ use enfilade_storage_node::api::{Nodes, Owner, ShardAddress};
 use futures::future::join_all;
 use futures::stream::{self, StreamExt as _};
 
+use crate::lost_volumes::is_given_up;
 use crate::model::extents::BlobPlace;
 use crate::model::recovery::{GoneBlob, NewerBlob, NewerCursor, NewerPage};
 
@@ -93,18 +94,24 @@ impl Inventory {
             member: shard.member,
             epoch: shard.epoch,
         };
-        let shards = found.iter().filter(|(_, shard)| shard.volume == volume);
+        let shards = Vec::from_iter(found.iter().filter(|(_, shard)| shard.volume == volume));
         let after = after.filter(|_| volume.get() == first);
-        let asks = shards.map(|shard| self.page(place(shard), after, BLOBS));
+        let asks = shards
+            .iter()
+            .map(|shard| self.page(place(shard), after, BLOBS));
         let pages = join_all(asks).await;
         let silent = pages.iter().filter(|page| page.is_none()).count();
-        let witnesses = (pages.len() - silent).min(2);
-        let (mut held, end) = merged(pages.into_iter().flatten());
-        for blob in held.values_mut() {
-            // A single shard may have been left behind by a move, and have missed the delete.
-            blob.is_committed &= blob.shards >= witnesses;
-        }
-        let blobs = self.unnamed(volume, held).await?;
+        let known = self.metadata.volumes(&[volume]).await?.pop();
+        let pages = shards
+            .iter()
+            .zip(pages)
+            .filter_map(|((drive, shard), page)| {
+                let is_member =
+                    |known: &Volume| known.member_of(*drive) == Some(shard.member.into());
+                Some((known.as_ref().is_none_or(is_member), page?))
+            });
+        let (held, end) = merged(pages.collect());
+        let blobs = self.unnamed((volume, known.is_some()), held).await?;
         let next = match end {
             Some(end) => (volume.get(), Some(end.to_string())),
             None => (volume.get().saturating_add(1), None),
@@ -118,16 +125,17 @@ impl Inventory {
     }
 
     /// Selects the blobs of a volume that are neither referenced nor queued for garbage collection.
+    /// A record does not count if the root state lacks the volume, because it cannot be read.
     async fn unnamed(
         &self,
-        volume: VolumeId,
+        (volume, is_known): (VolumeId, bool),
         held: BTreeMap<BlobId, StoredBlob>,
     ) -> MetadataResult<Vec<NewerBlob>> {
         let look = |(blob, held): (BlobId, StoredBlob)| {
             let owner = held.owner.clone()?;
             Some(async move {
                 let named = self.metadata.blob(&owner.at, blob).await?;
-                Ok(named.is_none().then_some((blob, owner, held)))
+                Ok((named.is_none() || !is_known).then_some((blob, owner, held)))
             })
         };
         let looks: Vec<_> = held.into_iter().filter_map(look).collect();
@@ -244,6 +252,7 @@ impl Inventory {
         (gone > 0).then(|| GoneBlob {
             bucket: bucket.to_owned(),
             key: named.key.clone(),
+            version_id: named.version_id.clone(),
             blob: named.blob.clone(),
             bytes: named.bytes,
             stripes,
@@ -253,7 +262,7 @@ impl Inventory {
     }
 
     /// Reads the blob's inventory entry from each member that stores its fragments. The entry is
-    /// `None` for a member that is vacant or does not respond.
+    /// `None` for a member that is vacant, or does not respond and has not been given up.
     async fn members(&self, volume: &Volume, shape: Shape) -> Vec<Option<InventoryBlob>> {
         let before = shape.blob.get().checked_sub(1).map(BlobId::new);
         let asks = shape.stored().map(|member| async move {
@@ -263,7 +272,9 @@ impl Inventory {
                 member: u8::try_from(member).ok()?,
                 epoch: volume.epoch,
             };
-            let page = self.page(place, before, 1).await?;
+            let is_lost = is_given_up(&self.view, place.drive);
+            let page = self.page(place, before, 1).await;
+            let page = page.or_else(|| is_lost.then(InventoryPage::default))?;
             let mut blobs = page.blobs.into_iter();
             let nothing = InventoryBlob {
                 blob: shape.blob,
@@ -288,29 +299,37 @@ impl Inventory {
 struct StoredBlob {
     owner: Option<Owner>,
     stored: u64,
-    shards: usize,
+    /// The members that hold it.
+    members: usize,
     is_committed: bool,
 }
 
 /// Merges the pages of several shards up to the last blob that all of them cover. Also returns that
 /// blob, or `None` if every page is the last of its shard.
-fn merged(
-    pages: impl Iterator<Item = InventoryPage>,
-) -> (BTreeMap<BlobId, StoredBlob>, Option<BlobId>) {
-    let pages: Vec<InventoryPage> = pages.collect();
-    let ends = pages.iter().filter(|page| page.more);
+///
+/// Each page comes with whether its shard is a member. Only those prove a commit, and not one
+/// alone: a shard that a move has left behind, or whose drive was away, may have missed a delete.
+fn merged(pages: Vec<(bool, InventoryPage)>) -> (BTreeMap<BlobId, StoredBlob>, Option<BlobId>) {
+    let witnesses = pages.iter().filter(|(is_member, _)| *is_member).count();
+    let ends = pages.iter().map(|(_, page)| page).filter(|page| page.more);
     let end = ends
         .filter_map(|page| page.blobs.last())
         .map(|held| held.blob)
         .min();
     let mut all: BTreeMap<BlobId, StoredBlob> = BTreeMap::new();
-    let reported = pages.into_iter().flat_map(|page| page.blobs);
-    for held in reported.filter(|held| end.is_none_or(|end| held.blob <= end)) {
-        let one = all.entry(held.blob).or_default();
-        one.stored += held.fragments().map(|(_, len)| u64::from(len)).sum::<u64>();
-        one.shards += 1;
-        one.is_committed |= held.committed;
-        one.owner = one.owner.take().or(held.owner);
+    for (is_member, page) in pages {
+        // An entry outlasts the stripes of a failed append, and no garbage is addressed to it.
+        let reported = (page.blobs.into_iter()).filter(|held| !held.stripes.is_empty());
+        for held in reported.filter(|held| end.is_none_or(|end| held.blob <= end)) {
+            let one = all.entry(held.blob).or_default();
+            one.stored += held.fragments().map(|(_, len)| u64::from(len)).sum::<u64>();
+            one.members += usize::from(is_member);
+            one.is_committed |= is_member && held.committed;
+            one.owner = one.owner.take().or(held.owner);
+        }
+    }
+    for one in all.values_mut() {
+        one.is_committed &= one.members >= witnesses.min(2);
     }
     (all, end)
 }
@@ -356,15 +375,41 @@ mod tests {
             page(&[2, 3], true),
             page(&[9], false),
         ];
-        let (all, end) = merged(pages.into_iter());
+        let (all, end) = merged(pages.map(|page| (true, page)).into());
         assert_eq!(end, Some(BlobId::new(3)));
         let stored: Vec<_> = all
             .iter()
             .map(|(id, held)| (id.get(), held.stored))
             .collect();
         assert_eq!(stored, [(1, 8192), (2, 16_384), (3, 8192)]);
-        let (all, end) = merged([page(&[1], false), page(&[9], false)].into_iter());
+        let (all, end) = merged(vec![(true, page(&[1], false)), (true, page(&[9], false))]);
         assert_eq!((all.len(), end), (2, None));
+    }
+
+    #[test]
+    fn shards_that_are_left_behind_prove_no_commit() {
+        let (holds, lacks) = (page(&[1], false), page(&[], false));
+        for (holding, lacking, left, is_proven) in [
+            (2, 1, 0, true),
+            (1, 0, 0, true),
+            (1, 2, 1, false),
+            (0, 3, 2, false),
+            (0, 0, 1, false),
+        ] {
+            let mut pages = vec![(true, holds.clone()); holding];
+            pages.extend(vec![(true, lacks.clone()); lacking]);
+            pages.extend(vec![(false, holds.clone()); left]);
+            assert_eq!(merged(pages).0[&BlobId::new(1)].is_committed, is_proven);
+        }
+    }
+
+    #[test]
+    fn an_entry_without_fragments_is_no_blob() {
+        let mut emptied = page(&[1, 2], false);
+        emptied.blobs[0].stripes.clear();
+        emptied.blobs[0].lens.clear();
+        let (all, _) = merged(vec![(true, emptied); 3]);
+        assert_eq!(Vec::from_iter(all.into_keys()), [BlobId::new(2)]);
     }
 
     #[test]

@@ -19,6 +19,7 @@ pub mod holders;
 pub mod inventory;
 mod journal;
 mod loader;
+pub mod lost_volumes;
 pub mod metrics;
 pub mod mirror;
 pub mod model;

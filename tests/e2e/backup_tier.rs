@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use enfilade_core::testing::eventually;
+use serde_json::Value;
 
 use crate::cluster::{Cluster, run};
 use crate::objects::{get, put};
@@ -113,6 +114,11 @@ async fn a_new_cluster_opens_the_backup_tier_of_a_lost_one_with_its_exported_key
     lost.admin(&["tier", "migrate", &prefix, "--wait"])
         .await
         .unwrap();
+    put(&client, BUCKET, "copied", &body(5)).await;
+    put(&client, BUCKET, "local", &body(7)).await;
+    let prefix = format!("{BUCKET}/copied");
+    let premigrate = ["tier", "premigrate", &prefix, "--wait"];
+    lost.admin(&premigrate).await.unwrap();
     lost.admin(&["keyring", "export", keys]).await.unwrap();
     until_saved(&lost).await;
     lost.admin(&["settings", "set", "--backup-tier", "vault"])
@@ -159,13 +165,22 @@ async fn a_new_cluster_opens_the_backup_tier_of_a_lost_one_with_its_exported_key
     let lost_drives = verdict().await["missing_drives"].take();
     let address = format!("http://{}", new.run_file()["admin"].as_str().unwrap());
     let gone = ["meta", "restore", "status", "--gone", "--admin", &address];
-    assert!(run(&gone).await.status.success());
-    eventually(|| new.admin(&["meta", "restore", "finish", "--force"])).await;
+    let gone = String::from_utf8(run(&gone).await.stdout).unwrap();
+    assert_eq!(gone.lines().count(), 1, "{gone}");
+    assert!(gone.contains("in version null") && gone.contains("/local"));
+    let finish = ["meta", "restore", "finish", "--force", "--discard-newer"];
+    eventually(|| new.admin(&finish)).await;
     assert_eq!(lost_drives.as_array().unwrap().len(), 4);
     for drive in lost_drives.as_array().unwrap() {
         let fail = ["drive", "fail", "--force", drive.as_str().unwrap()];
         eventually(|| new.admin(&fail)).await;
     }
+    outlive_drives(&new, lost_drives.as_array().unwrap()).await;
+    new.stop().await;
+}
+
+/// Uses a new cluster, deletes the one object that only the lost drives held, and removes them.
+async fn outlive_drives(new: &Cluster, lost_drives: &[Value]) {
     let client = new.client();
     assert!(get(&client, BUCKET, "inline").await == body(0));
     assert!(get(&client, BUCKET, "migrated").await == body(1));
@@ -178,5 +193,13 @@ async fn a_new_cluster_opens_the_backup_tier_of_a_lost_one_with_its_exported_key
     };
     eventually(|| later().send()).await;
     assert!(get(&client, BUCKET, "later").await == body(3));
-    new.stop().await;
+    eventually(|| async { new.status().await["volumes"]["unreadable"] == 1 }).await;
+    let local = client.delete_object().bucket(BUCKET).key("local");
+    local.send().await.unwrap();
+    for drive in lost_drives {
+        let remove = ["drive", "remove", drive.as_str().unwrap()];
+        eventually(|| new.admin(&remove)).await;
+    }
+    eventually(|| async { new.status().await["healthy"] == true }).await;
+    assert!(get(&client, BUCKET, "copied").await == body(5));
 }

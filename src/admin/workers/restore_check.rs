@@ -1,4 +1,4 @@
-//! Repeats the check of all versions after a restore (PROTOCOLS 9).
+//! Repeats the check of all versions after a restore, and retires lost volumes (PROTOCOLS 9).
 
 use std::sync::Weak;
 use std::time::Duration;
@@ -7,6 +7,7 @@ use enfilade_core::api::journal::holders;
 use enfilade_core::api::root::RootView;
 use enfilade_core::env::Env;
 use enfilade_recovery::check::{is_in_doubt, pass};
+use enfilade_recovery::lost_volumes;
 
 use crate::api::metadata::recovery::awaits_reports;
 use crate::api::routes::Admin;
@@ -28,7 +29,8 @@ pub(crate) async fn run(admin: Weak<Admin>, env: Env) {
             continue;
         };
         if is_due(&admin, &view) {
-            match pass(&services, &env).await {
+            let checked = pass(&services, &env).await;
+            match checked.and(lost_volumes::retire(&services, &env).await) {
                 // The end of the recovery is worth a pass of its own.
                 Ok(()) if view.is_recovering() => {}
                 Ok(()) => took = env.clock.now().saturating_sub(began),
@@ -40,7 +42,8 @@ pub(crate) async fn run(admin: Weak<Admin>, env: Env) {
 
 fn is_due(admin: &Admin, view: &RootView) -> bool {
     let documents = admin.documents().map(|documents| documents.current());
-    if !documents.is_ok_and(|documents| is_in_doubt(&documents, view)) {
+    let is_in_doubt = documents.is_ok_and(|documents| is_in_doubt(&documents, view));
+    if !is_in_doubt && !lost_volumes::may_exist(view) {
         return false;
     }
     let first = holders(view).first().copied();

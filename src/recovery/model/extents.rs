@@ -63,6 +63,9 @@ pub struct BlobPlace {
     /// Whether the version has a verified copy on a tier.
     #[serde(skip)]
     pub on_tier: bool,
+    /// The id of that version; `None` for a part of an upload.
+    #[serde(skip)]
+    pub version_id: Option<String>,
 }
 
 /// Consecutive stripes of a blob in one volume.

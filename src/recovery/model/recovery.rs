@@ -181,6 +181,9 @@ pub struct GoneBlob {
     pub bucket: String,
     /// The key of the object, version or upload that owns the blob.
     pub key: String,
+    /// The id of that version; `null` for a part of an upload.
+    #[serde(default)]
+    pub version_id: Option<String>,
     /// The blob id: 32 hexadecimal digits.
     pub blob: String,
     /// The length of the blob.

@@ -43,6 +43,23 @@ fn has_strays(names: &[String]) -> bool {
     copies.any(|(copy, _)| !names.contains(&format!("{copy}.json")))
 }
 
+/// Describes the blobs that no record names, with their volumes.
+async fn newer_blobs() -> Result<String> {
+    let (mut text, mut after) = ("newer blobs:".to_owned(), json!(null));
+    let volumes = ADMIN.list("volumes").await?;
+    loop {
+        let mut page = ADMIN.post("restore/newer", json!({"after": after})).await?;
+        for blob in page["blobs"].as_array().into_iter().flatten() {
+            let volume = volumes.iter().find(|it| it["id"] == blob["volume"]);
+            text += &format!(" {blob} in {}", json!(volume));
+        }
+        after = page["next"].take();
+        if after.is_null() {
+            return Ok(text);
+        }
+    }
+}
+
 impl Scenario {
     /// Backs up, moves data until its old places are freed, and restores. Clients change nothing in
     /// between, so the model holds throughout (PROTOCOLS 9).
@@ -80,7 +97,10 @@ impl Scenario {
         }
         self.start_restored(first, &hosts).await?;
         let finish = async || ADMIN.post("restore/finish", json!({})).await;
-        let finished = self.until("the restore can be finished", finish).await?;
+        let finished = match self.until("the restore can be finished", finish).await {
+            Ok(finished) => finished,
+            Err(error) => return Err(error.context(newer_blobs().await?)),
+        };
         if finished["expiry_paused"] == true {
             let resume = async || ADMIN.post("jobs/lifecycle/resume", json!({})).await;
             self.within(30, resume).await?;

@@ -8,7 +8,7 @@ use enfilade_core::api::level::Level;
 use enfilade_core::api::restore::ExportQuery;
 use enfilade_core::api::root::{RootCommand, RootView};
 use enfilade_gateway::jobs::{self, JobSpec};
-use enfilade_placement::{BucketId, Drive, EnclosureState};
+use enfilade_placement::{BucketId, Drive, DriveState, EnclosureState};
 use enfilade_recovery::inventory::Inventory;
 use enfilade_recovery::{check, extents, online, undo};
 use http::Method;
@@ -19,7 +19,9 @@ use crate::api::error::{AdminError, Reply};
 use crate::api::extract::{Cluster, Json, Param, RawBody};
 use crate::api::table::Access::{Read, Write};
 use crate::api::table::{Route, get, internal, post};
+use crate::health::Sources;
 use crate::model::recovery::{FinishRequest, GonePage, NewerPage, NewerRequest, Recovery, Verdict};
+use crate::status::gather::Volumes;
 use crate::{model, status};
 
 /// The timeout for a page, which queries drives for hundreds of blobs.
@@ -177,6 +179,18 @@ async fn finish(cluster: Cluster, Json(request): Json<FinishRequest>) -> Reply<R
     }
     let kept = undo::keep_undone(&cluster.admin.services()?).await;
     kept.map_err(AdminError::unavailable)?;
+    if request.force && view.is_recovering() {
+        // No node would ever report these as gone, so they would get new volumes.
+        let facts = cluster
+            .facts_with(Volumes::Sums, Sources::Processes)
+            .await?;
+        for drive in facts.unreported.drives {
+            let state = DriveState::Gone;
+            cluster
+                .submit(RootCommand::SetDrive { drive, state })
+                .await?;
+        }
+    }
     // The root group still waits for the listed drives that are present.
     let without = match request.force {
         true => view.topology.drives.keys().copied().collect(),
