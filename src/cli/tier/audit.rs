@@ -149,13 +149,16 @@ fn summary(
     }: &Audit,
     repair: bool,
 ) -> String {
-    let garbage = if repair { "removed" } else { "found" };
+    let (findings, garbage) = match repair {
+        true => ("findings that remain", "removed"),
+        false => ("findings", "found"),
+    };
     let skipped = |count: u64| match count {
         0 => String::new(),
         count => format!(", {count} skipped"),
     };
     let mut text = format!(
-        "checked {} object(s), {}: {} with findings{}\n",
+        "checked {} object(s), {}: {} with {findings}{}\n",
         copies.objects,
         ByteSize::bytes(copies.bytes),
         copies.failed,
@@ -166,7 +169,7 @@ fn summary(
     }
     let _ = writeln!(
         text,
-        "listed {} on the tier: {} with findings{}; {garbage} {} of garbage",
+        "listed {} on the tier: {} with {findings}{}; {garbage} {} of garbage",
         match unreferenced.scanned {
             1 => "1 copy".to_owned(),
             count => format!("{count} copies"),
