@@ -59,8 +59,11 @@ pub(crate) struct RestoreArgs {
     pub(crate) replace: Option<ClusterId>,
     /// Restores a state that is not the newest although NAS volumes may have no other copy of newer
     /// files.
-    #[arg(long, alias = "allow-lost-stubs")]
+    #[arg(long)]
     pub(crate) allow_lost_writes: bool,
+    /// The former name of --allow-lost-writes.
+    #[arg(long)]
+    pub(crate) allow_lost_stubs: bool,
     /// File of `keyring export` that opens a sealed backup tier, if the keyring is lost too.
     #[arg(long, value_name = "FILE")]
     pub(crate) keys: Option<PathBuf>,
@@ -109,14 +112,18 @@ pub(crate) async fn run(args: &RestoreArgs) -> Result<()> {
     let until_ms = until
         .transpose()?
         .map(|time| u64::try_from(time.as_millis()));
+    let until_ms = until_ms.transpose()?;
+    if until_ms.is_some_and(|until_ms| until_ms > Env::real().clock.wall_ms()) {
+        eprintln!("warning: --until is in the future, so it undoes nothing; give the time in UTC");
+    }
     let from = match args.folder.as_deref() {
         Some(folder) if args.spread => Saved::Spread(folder),
         Some(folder) if !args.latest => Saved::Full(folder),
-        folder => Saved::Changes(folder, until_ms.transpose()?),
+        folder => Saved::Changes(folder, until_ms),
     };
     let options = Options {
         replace: args.replace,
-        accepts_loss: args.allow_lost_writes,
+        accepts_loss: args.allow_lost_writes || args.allow_lost_stubs,
         keys: args.keys.as_deref(),
         dry_run: args.dry_run,
     };

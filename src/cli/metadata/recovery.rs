@@ -45,8 +45,11 @@ pub struct RestoreFinishArgs {
     #[arg(long)]
     pub(crate) discard_newer: bool,
     /// Finishes although the restore is not known to be complete.
-    #[arg(long, alias = "allow-lost-stubs")]
+    #[arg(long)]
     pub(crate) allow_lost_writes: bool,
+    /// The former name of --allow-lost-writes.
+    #[arg(long)]
+    pub(crate) allow_lost_stubs: bool,
     #[command(flatten)]
     pub admin: AdminArgs,
 }
@@ -76,7 +79,7 @@ async fn finish(args: &RestoreFinishArgs) -> Result<()> {
         force: args.force,
         discard_newer: args.discard_newer,
         // Earlier releases know only this name.
-        allow_lost_stubs: args.allow_lost_writes,
+        allow_lost_stubs: args.allow_lost_writes || args.allow_lost_stubs,
         allow_lost_writes: false,
     };
     let now: Recovery = client(&args.admin)?.post("restore/finish", &how).await?;
@@ -203,6 +206,9 @@ async fn gone(args: &RestoreStatusArgs) -> Result<()> {
             lines(args.admin.json, &page.blobs, |text, blob| {
                 let (id, gone, stripes) = (&blob.blob, blob.gone, blob.stripes);
                 write!(text, "{id} {gone} of {stripes} stripes are lost")?;
+                if let Some(version) = &blob.version_id {
+                    write!(text, " in version {version}")?;
+                }
                 if blob.silent > 0 {
                     write!(text, ", {} members are not responding", blob.silent)?;
                 }
