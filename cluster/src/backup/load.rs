@@ -273,6 +273,7 @@ fn build(
     };
     let scratch = source.fill(scratch)?;
     scratch.edit(&|txn| restored::narrow(txn, source.state.group, wanted))?;
+    scratch.edit(&|txn| restored::recount(txn, wanted.id))?;
     Ok(scratch)
 }
 

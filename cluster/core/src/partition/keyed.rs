@@ -176,16 +176,7 @@ impl<'t, 'a> KeyRows<'t, 'a> {
     /// Counts a version as added (1) or removed (-1).
     fn tally(&mut self, record: &ObjectRecord, current: bool, times: i64) {
         copies::tally(&mut self.remotes, record, times);
-        let bytes = signed(record.len) * times;
-        if record.kind == VersionKind::DeleteMarker {
-            self.usage.markers += times;
-        } else if current {
-            self.usage.objects += times;
-            self.usage.bytes += bytes;
-        } else {
-            self.usage.older += times;
-            self.usage.older_bytes += bytes;
-        }
+        self.usage += version_usage(record, current, times);
     }
 
     /// Counts an upload as opened (1) or removed (-1). A staging upload holds a second copy of a
@@ -414,4 +405,20 @@ const fn all_members(width: usize) -> u128 {
     } else {
         (1 << width) - 1
     }
+}
+
+/// The change in usage when a version is added (1) or removed (-1).
+pub(super) fn version_usage(record: &ObjectRecord, current: bool, times: i64) -> Usage {
+    let mut usage = Usage::default();
+    let bytes = signed(record.len) * times;
+    if record.kind == VersionKind::DeleteMarker {
+        usage.markers = times;
+    } else if current {
+        usage.objects = times;
+        usage.bytes = bytes;
+    } else {
+        usage.older = times;
+        usage.older_bytes = bytes;
+    }
+    usage
 }

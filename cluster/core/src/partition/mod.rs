@@ -17,6 +17,7 @@ mod outbox;
 mod part;
 pub mod read;
 #[doc(hidden)]
+mod recount;
 pub mod restored;
 mod state;
 mod tasks;

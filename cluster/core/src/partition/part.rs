@@ -28,7 +28,7 @@ impl PartRow {
         typed::collect_with(rows, Table::Parts, span, limit, Self::decode)
     }
 
-    fn decode(key: &[u8], value: &[u8]) -> Result<Self, RowsError> {
+    pub(super) fn decode(key: &[u8], value: &[u8]) -> Result<Self, RowsError> {
         let (record, compressed) = encoding::decode_with_tail(value)
             .map_err(|source| typed::undecodable(Table::Parts, key, source))?;
         Ok(Self { record, compressed })

@@ -11,6 +11,7 @@ use crate::api::root::{Bucket, Partition};
 use crate::partition::apply::split;
 pub use crate::partition::copies::RemoteCounts;
 use crate::partition::keys::{Kind, Side};
+pub use crate::partition::recount::recount;
 use crate::partition::state::{self, Range, Settings};
 use crate::partition::{copies, journal, outbox, tasks};
 use crate::rows::{RowWrite, Rows, RowsError, Table, Txn};

@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use enfilade_placement::{IntentId, PartitionId, Stamp};
 
-use crate::api::command::{GroupTime, KeyOp, KeyReply, Outcome, PartitionCommand, Refusal};
+use crate::api::command::{
+    GroupTime, KeyOp, KeyReply, Outcome, PartitionCommand, Refusal, Versioning,
+};
 use crate::api::extension::{Extension, Extensions};
 use crate::api::key::RowPrefix;
 use crate::api::query::UploadsQuery;
@@ -15,10 +17,10 @@ use crate::api::work::{
 };
 use crate::partition::keys::Side;
 use crate::partition::outbox::{self, QueueRow};
-use crate::partition::{read, restored};
+use crate::partition::{check, read, restored};
 use crate::rows::{MemoryRows, RowWrite, Txn};
 
-use super::harness::{BUCKET, GROUP, Machine, create_upload, dump, inline, put};
+use super::harness::{BUCKET, GROUP, Machine, create_upload, dump, inline, put, put_part, striped};
 
 const JOB: JobId = JobId(9);
 const CHILD: PartitionId = PartitionId::new(8);
@@ -268,6 +270,36 @@ fn a_restore_ends_leases_and_keeps_cursors_and_the_entries_of_deleted_buckets() 
     machine.announce(GROUP, "k", 2);
     let sequences = machine.sequences(GROUP, EVENTS, 0);
     assert!(matches!(sequences[..], [1, next] if next > 1 << 40));
+}
+
+#[test]
+fn a_recount_gives_each_side_of_a_split_its_own_usage() {
+    let mut machine = Machine::new();
+    machine.versioning(Versioning::Enabled);
+    let mut staging = Extensions::default();
+    staging.set(Extension::Staging);
+    for (id, key) in [(10, "a"), (20, "x"), (30, "z")] {
+        machine.put(key, inline(id, 5));
+        machine.delete(key);
+        machine.put(key, inline(id + 1, 7));
+        machine.op(key, create_upload(id)).unwrap();
+        let staged = create_upload(id + 1).with(staging.clone());
+        machine.op(key, staged).unwrap();
+        for upload in [id, id + 1] {
+            let part = put_part(upload, 1, striped(upload + 2, 100_000, &[1]));
+            machine.op(key, part).unwrap();
+        }
+    }
+    machine.split_off(GROUP, CHILD, "m");
+    for (group, keys) in [(GROUP, 1), (CHILD, 2)] {
+        let [counted, truth] = check::sums(&machine.rows, &[group]).unwrap();
+        assert_ne!(counted, truth);
+        let mut txn = Txn::new(&machine.rows);
+        restored::recount(&mut txn, group).unwrap();
+        assert_eq!(check::sums(&txn, &[group]).unwrap(), [truth.clone(), truth]);
+        let usage = read::usage(&txn, group, BUCKET).unwrap();
+        assert_eq!([usage.older, usage.markers, usage.parts], [keys; 3]);
+    }
 }
 
 #[test]
