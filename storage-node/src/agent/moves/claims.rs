@@ -9,7 +9,8 @@ use enfilade_core::api::moves::{MoveOrder, Reason};
 use enfilade_core::api::record::{Blob, Place};
 use enfilade_core::api::root::{LedgerRange, RootCommand, RootView};
 use enfilade_core::bugs::Bug;
-use enfilade_placement::{BlobId, DriveId, DriveState, Volume, VolumeState};
+use enfilade_placement::choose::{self, Fill};
+use enfilade_placement::{BlobId, DriveId, DriveState, Topology, Volume, VolumeState};
 use parking_lot::{Mutex, MutexGuard};
 
 use super::superseded::is_superseded;
@@ -203,21 +204,46 @@ async fn take_back(context: &Context, engine: &Arc<Engine>, key: ShardKey, volum
     if view.moves.paused || (!takes_shards && Level::new(view.level) < Level::FOURTH) {
         return;
     }
-    let order = MoveOrder {
-        volume: key.volume,
-        member: key.member,
-        from: volume
-            .members
-            .get(usize::from(key.member))
-            .copied()
-            .flatten(),
-        to: drive,
-        reason: Reason::Spread,
+    let seed = context.node.host().env.random.next_u64();
+    let Some(order) = next_move_back(&view.topology, volume, (key.member, drive), seed) else {
+        return tracing::error!(
+            %drive, ?key,
+            "cannot move a shard back to its last fragments: the drive holds another member of \
+             the volume, for which no drive is free; add a drive"
+        );
     };
     match super::tell(context, RootCommand::BeginMoves(vec![order])).await {
         Ok(()) => tracing::info!(%drive, ?key, "asked to move a shard back to its last fragments"),
         Err(error) => tracing::warn!(%drive, ?key, %error, "failed to move a shard back"),
     }
+}
+
+/// The next move that brings `member` back to `drive`. A drive holds one member of a volume, so
+/// another that has moved there meanwhile leaves first.
+fn next_move_back(
+    topology: &Topology,
+    volume: &Volume,
+    (member, drive): (u8, DriveId),
+    seed: u64,
+) -> Option<MoveOrder> {
+    let (member, to) = match volume.member_of(drive) {
+        None => (usize::from(member), drive),
+        Some(occupant) => {
+            let mut others = topology.clone();
+            others.drives.remove(&drive);
+            let mut members = Vec::from_iter(volume.present().map(|(_, one)| Some(one)));
+            members.push(None);
+            let choice = choose::complete(&others, &Fill::default(), volume.profile, members, seed);
+            (occupant, choice.members.last().copied()??)
+        }
+    };
+    Some(MoveOrder {
+        volume: volume.id,
+        member: u8::try_from(member).ok()?,
+        from: volume.members.get(member).copied()?,
+        to,
+        reason: Reason::Spread,
+    })
 }
 
 /// Looks for the fragments that the ledger lists for the shard's member, marked or not, and after a
