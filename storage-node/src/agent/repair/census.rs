@@ -3,9 +3,10 @@
 //! After more than m losses, a blob may have no fragment left, and then no inventory names it. Only
 //! the records do, and they have no index by volume. A census therefore reads every record, which
 //! takes hours with a billion of them. It has its own worker, serves all waiting shards at once,
-//! and delays no rebuild: the shards only stay listed as a whole meanwhile.
+//! and delays no rebuild: the shards only stay listed as a whole meanwhile. It also finds the owner
+//! of a listed blob that no member holds, or shows that it has none.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,7 +14,7 @@ use enfilade_core::api::content::blobs_of;
 use enfilade_core::api::key::ObjectKey;
 use enfilade_core::api::query::{ListedVersion, PAGE_MAX, PartsQuery, UploadsQuery, VersionsQuery};
 use enfilade_core::api::record::{Blob, Place, VersionKind};
-use enfilade_placement::{BucketId, DriveId};
+use enfilade_placement::{BlobId, BucketId, DriveId};
 use futures::stream::{self, StreamExt as _};
 use parking_lot::Mutex;
 
@@ -27,11 +28,27 @@ use crate::engine::{Damage, ShardKey};
 /// Records that are read at once.
 const AT_ONCE: usize = 16;
 
+/// The least time between two censuses for the owners of blobs.
+const SOUGHT_INTERVAL: Duration = Duration::from_secs(3600);
+
 type Shard = (DriveId, ShardKey);
 
 /// The shards that await a census, and the results of the others.
 #[derive(Default)]
-pub(in crate::agent) struct Census(Mutex<BTreeMap<Shard, Option<Finding>>>);
+pub(in crate::agent) struct Census {
+    shards: Mutex<BTreeMap<Shard, Option<Finding>>>,
+    blobs: Mutex<SoughtBlobs>,
+}
+
+/// Listed blobs whose owner is unknown.
+#[derive(Default)]
+struct SoughtBlobs {
+    waiting: BTreeSet<BlobId>,
+    /// Those of the last census that no record names.
+    unnamed: BTreeSet<BlobId>,
+    /// The monotonic time before which they start no census.
+    next: Duration,
+}
 
 /// The referenced stripes that a shard lacks, while its log has this damage.
 struct Finding {
@@ -41,7 +58,7 @@ struct Finding {
 
 impl Census {
     pub(super) fn request(&self, shard: Shard) {
-        self.0.lock().entry(shard).or_default();
+        self.shards.lock().entry(shard).or_default();
     }
 
     /// The stripes that the shard lacks; `None` if no census was requested since its latest damage.
@@ -49,7 +66,7 @@ impl Census {
     /// # Errors
     /// While one is awaited.
     pub(super) fn result(&self, shard: Shard, damage: Damage) -> Result<Option<Runs>, RepairError> {
-        let mut shards = self.0.lock();
+        let mut shards = self.shards.lock();
         match shards.get(&shard) {
             None => Ok(None),
             Some(None) => Err(RepairError::CensusRuns),
@@ -61,8 +78,18 @@ impl Census {
         }
     }
 
+    /// Whether a census has found no record of a blob. Otherwise the next one looks for it.
+    pub(super) fn is_unnamed(&self, blob: BlobId) -> bool {
+        let mut blobs = self.blobs.lock();
+        let is_unnamed = blobs.unnamed.contains(&blob);
+        if !is_unnamed && blobs.waiting.len() < WAITING_MAX {
+            blobs.waiting.insert(blob);
+        }
+        is_unnamed
+    }
+
     pub(super) fn forget(&self, shard: Shard) {
-        self.0.lock().remove(&shard);
+        self.shards.lock().remove(&shard);
     }
 }
 
@@ -81,7 +108,7 @@ pub(in crate::agent) async fn run(context: Arc<Context>) {
 
 async fn take(context: &Context) -> Result<(), RepairError> {
     let mut found = BTreeMap::new();
-    context.census.0.lock().retain(|shard, result| {
+    context.census.shards.lock().retain(|shard, result| {
         let Some(engine) = context.engine(shard.0) else {
             return false;
         };
@@ -91,21 +118,37 @@ async fn take(context: &Context) -> Result<(), RepairError> {
         }
         engine.shard_stats(shard.1).is_some()
     });
-    if found.is_empty() {
+    let sought = match &*context.census.blobs.lock() {
+        blobs if context.now() >= blobs.next => blobs.waiting.clone(),
+        _ => BTreeSet::new(),
+    };
+    let seeks = !sought.is_empty();
+    if found.is_empty() && !seeks {
         return Ok(());
     }
     let view = context.metadata.watch_shared(0, Duration::ZERO).await?;
-    let mut pass = Pass { context, found };
+    let mut pass = Pass {
+        context,
+        found,
+        sought,
+    };
     for bucket in view.buckets.values() {
         // In this order, because a completed upload becomes a version.
         pass.uploads(bucket.id).await?;
         pass.versions(bucket.id).await?;
     }
+    if seeks {
+        *context.census.blobs.lock() = SoughtBlobs {
+            waiting: BTreeSet::new(),
+            unnamed: pass.sought,
+            next: context.now() + SOUGHT_INTERVAL,
+        };
+    }
     let results = pass
         .found
         .into_iter()
         .map(|(shard, one)| (shard, Some(one)));
-    context.census.0.lock().extend(results);
+    context.census.shards.lock().extend(results);
     Ok(())
 }
 
@@ -113,6 +156,8 @@ async fn take(context: &Context) -> Result<(), RepairError> {
 struct Pass<'a> {
     context: &'a Context,
     found: BTreeMap<Shard, Finding>,
+    /// The blobs whose owner has not been found yet.
+    sought: BTreeSet<BlobId>,
 }
 
 impl Pass<'_> {
@@ -186,6 +231,9 @@ impl Pass<'_> {
 
     /// Notes the extents of a blob that one of the shards should hold, and does not hold in full.
     async fn count(&mut self, owner: &Owner, blob: &Blob) -> Result<(), RepairError> {
+        if self.sought.remove(&blob.id) {
+            self.context.ledger.keep_owner(blob.id, owner.clone());
+        }
         let (Place::Striped { extents, .. }, Some(shape)) = (&blob.place, Shape::of(blob)) else {
             return Ok(());
         };

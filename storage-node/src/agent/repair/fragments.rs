@@ -162,6 +162,12 @@ impl ShardRepair {
                 OwnerLookup::Nowhere if here.is_none() => {
                     return Ok(match context.ledger.owner(id) {
                         Some(owner) if self.is_gone(context, id, &owner).await? => Reference::Dead,
+                        // An entry can arrive after its blob was dropped, as with a flip.
+                        None if context.ledger.is_overdue(id, context.now())
+                            && context.census.is_unnamed(id) =>
+                        {
+                            Reference::Dead
+                        }
                         _ => Reference::Nowhere,
                     });
                 }

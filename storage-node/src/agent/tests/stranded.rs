@@ -2,9 +2,9 @@
 
 use enfilade_core::api::command::{Conditions, KeyOp};
 use enfilade_core::api::level::Level;
-use enfilade_core::api::moves::{Reason, Subject};
+use enfilade_core::api::moves::{MoveOrder, Reason, Subject};
 use enfilade_core::api::record::Layout;
-use enfilade_core::api::root::{LedgerRange, RootCommand};
+use enfilade_core::api::root::{LedgerRange, RootCommand, RootReply};
 use enfilade_core::testing::{check, until};
 
 use super::moves::{
@@ -100,15 +100,27 @@ async fn a_stripe_that_a_shard_lacks_anyway_holds_up_no_drain() {
 
 #[tokio::test(start_paused = true)]
 async fn a_rebuild_leaves_out_what_does_not_decode_and_the_returning_drive_supplies_it() {
-    rebuild_and_return(false).await;
+    rebuild_and_return(Returning::Idle).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_returning_drive_supplies_its_fragments_even_if_it_is_being_drained() {
-    rebuild_and_return(true).await;
+    rebuild_and_return(Returning::Drained).await;
 }
 
-async fn rebuild_and_return(is_drained: bool) {
+#[tokio::test(start_paused = true)]
+async fn a_returning_drive_supplies_its_fragments_even_if_another_member_has_moved_to_it() {
+    rebuild_and_return(Returning::Occupied).await;
+}
+
+#[derive(PartialEq)]
+enum Returning {
+    Idle,
+    Drained,
+    Occupied,
+}
+
+async fn rebuild_and_return(returning: Returning) {
     let (mut ward, written) = sealed().await;
     let (blob, members) = &written[0];
     let drive = ward.stations[&2].drive.clone();
@@ -123,16 +135,29 @@ async fn rebuild_and_return(is_drained: bool) {
     // All that was to be rebuilt in one step with it.
     assert_eq!(rows, [ward.row(1, LedgerRange::stripes(blob.id, 0..=4))]);
 
-    if is_drained {
+    if returning == Returning::Drained {
         let to = Level::FOURTH;
         root(&ward.metadata, RootCommand::RaiseLevel { to }).await;
         let subject = Subject::Drive(DriveId::new(2));
         root(&ward.metadata, RootCommand::Drain { subject, on: true }).await;
     }
+    root(&ward.metadata, RootCommand::PauseMoves(true)).await;
     let station = open(&ward.metadata, &ward.nodes, 2, drive).await;
     ward.stations.insert(2, station);
     let (drive, state) = (DriveId::new(2), DriveState::Healthy);
     root(&ward.metadata, RootCommand::SetDrive { drive, state }).await;
+    if returning == Returning::Occupied {
+        let order = MoveOrder {
+            volume: ward.volume.id,
+            member: 3,
+            from: ward.volume.members[3],
+            to: drive,
+            reason: Reason::Spread,
+        };
+        let begun = root(&ward.metadata, RootCommand::BeginMoves(vec![order])).await;
+        assert!(matches!(begun, RootReply::Intents(intents) if intents.len() == 1));
+    }
+    root(&ward.metadata, RootCommand::PauseMoves(false)).await;
     ward.until_clear().await;
     ward.volume = now(&ward).await;
     for member in 0..4 {
@@ -237,5 +262,20 @@ async fn an_uncommitted_blob_keeps_no_entry_for_long_and_can_then_not_be_committ
     ward.until_clear().await;
     let refusal = ward.try_commit(&blob).await.unwrap_err();
     assert_eq!(refusal, enfilade_core::api::command::Refusal::BlobCondemned);
+    ward.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_entry_of_a_blob_that_no_member_holds_stays_only_while_a_record_names_it() {
+    let (ward, written) = sealed().await;
+    let lost = written[0].0.id;
+    for member in 0..4 {
+        let (engine, key) = (ward.engine(member), ward.key(member));
+        engine.delete(key, lost, Vec::new()).await.unwrap();
+    }
+    let rows = [lost, BlobId::new(99)].map(|blob| ward.row(1, LedgerRange::stripes(blob, 0..=0)));
+    root(&ward.metadata, RootCommand::ReportFaults(rows.to_vec())).await;
+    tokio::time::sleep(Duration::from_secs(400)).await;
+    assert_eq!(ward.ledger().await, rows[..1]);
     ward.stop().await;
 }
