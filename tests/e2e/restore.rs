@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use aws_sdk_s3::Client;
 use aws_sdk_s3::primitives::ByteStream;
+use aws_sdk_s3::types::{CompletedMultipartUpload, CompletedPart};
 use enfilade_core::testing::eventually;
 use serde_json::Value;
 
@@ -355,4 +356,50 @@ async fn backups_go_on_when_only_some_of_them_fit() {
         .map(size)
         .sum();
     assert!((11 << 20..32 << 20).contains(&total), "{total}");
+}
+
+#[tokio::test]
+async fn an_upload_whose_part_a_restore_has_lost_is_completed_only_with_that_part() {
+    let mut cluster = Cluster::start(&SMALL).await;
+    let client = cluster.client();
+    client.create_bucket().bucket(BUCKET).send().await.unwrap();
+    let created = client.create_multipart_upload().bucket(BUCKET).key("a");
+    let upload = created.send().await.unwrap().upload_id.unwrap();
+    let send_part = async |client: &Client| {
+        let part = client.upload_part().bucket(BUCKET).key("a").part_number(1);
+        let part = part.upload_id(&upload).body(bytes(1, LEN).into());
+        part.send().await.unwrap().e_tag.unwrap()
+    };
+    let etag = send_part(&client).await;
+    let complete = async |client: &Client| {
+        let part = CompletedPart::builder().part_number(1).e_tag(&etag);
+        let parts = CompletedMultipartUpload::builder().parts(part.build());
+        let request = client.complete_multipart_upload().bucket(BUCKET).key("a");
+        let request = request.upload_id(&upload).multipart_upload(parts.build());
+        request.send().await
+    };
+    let backup = cluster.data().with_file_name("backup");
+    let backup = backup.to_str().unwrap();
+    let made = cluster.admin(&["meta", "backup", backup]).await.unwrap();
+    cluster.stop().await;
+    for log in logs(&cluster.data()).into_keys() {
+        std::fs::remove_file(log).unwrap();
+    }
+    restore(&cluster.data(), backup, made["cluster"].as_str().unwrap()).await;
+    cluster.up().await;
+    until_told(&cluster).await;
+    cluster.admin(&["meta", "restore", "finish"]).await.unwrap();
+    let client = cluster.client();
+    // The gateway learns within its lease that writes are accepted.
+    let inline = || client.put_object().bucket(BUCKET).key("inline").send();
+    eventually(|| async { inline().await.is_ok() }).await;
+
+    assert_eq!(
+        refused(complete(&client).await),
+        answer(503, "ServiceUnavailable")
+    );
+    send_part(&client).await;
+    complete(&client).await.unwrap();
+    check(&client, &BTreeMap::from([("a".to_owned(), bytes(1, LEN))])).await;
+    cluster.stop().await;
 }

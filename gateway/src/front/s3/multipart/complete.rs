@@ -16,7 +16,7 @@ use s3s::{S3Error, S3ErrorCode, S3Response, S3Result};
 use crate::front::request::RequestContext;
 use crate::front::s3::checksum::{self, named_checksums, scope_type, set_checksum};
 use crate::front::s3::multipart::parts::client_parts;
-use crate::front::s3::multipart::{PARTS_MAX, UploadChecksum, find, upload_id};
+use crate::front::s3::multipart::{PARTS_MAX, UploadChecksum, find, restored, upload_id};
 use crate::front::s3::object::conditions::strong;
 use crate::front::s3::object::write::{Target, put_version};
 use crate::front::s3::sse::{self, CustomerKey};
@@ -47,12 +47,14 @@ pub(crate) async fn upload(
         extensions.set(Extension::PartChecksums(summary.parts));
     }
     let named_etag = etag_of_parts(named.iter().map(|part| part.chosen.etag.as_str()))?;
+    let parts = Vec::from_iter(named.into_iter().map(|part| part.chosen));
+    restored::check_parts(backend, &at, upload, &parts).await?;
     let modified_ms = backend.env.clock.wall_ms();
     let opened = open.as_ref().map_or(Extensions::none(), |open| &open.1);
     let op = KeyOp::CompleteUpload {
         upload,
         etag: named_etag.clone(),
-        parts: named.into_iter().map(|part| part.chosen).collect(),
+        parts,
         checksum: summary.checksum,
         modified_ms,
         conditions: target.conditions(opened).await?,

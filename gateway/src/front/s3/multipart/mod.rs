@@ -2,6 +2,7 @@
 
 pub(super) mod complete;
 pub(super) mod parts;
+mod restored;
 
 use std::sync::atomic::{AtomicU16, Ordering};
 
