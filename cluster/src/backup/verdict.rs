@@ -354,10 +354,12 @@ pub fn judge(evidence: Evidence<'_>) -> Verdict {
         state: Some(root.clone()),
     };
     let (mut losses, mut times) = (Vec::new(), Vec::new());
+    let disputed = disputed_clocks(reports);
     for load in [&whole].into_iter().chain(&loads) {
         let mut about = proofs.clone();
         about.retain(|(_, state)| concerns(state, load));
-        let from_ms = time_of(load, about.iter().filter(|(_, state)| is_named(state)));
+        let named = about.iter().filter(|(_, state)| is_named(state));
+        let from_ms = time_of(load, named, &disputed);
         times.extend(load.state.as_ref().map(|_| from_ms));
         let blobs = evidence.blobs.get(&load.partition).filter(|_| needs_latest);
         let blobs = blobs.map(|count| (Cause::Blobs, 0, *count));
@@ -416,19 +418,52 @@ fn concerns(state: &SavedState, load: &Load) -> bool {
         && (state.holds(start) || (first > start && end.as_ref().is_none_or(|end| first < end)))
 }
 
-/// The last time at which a group had no write that its load lacks, by most replicas' clocks.
-fn time_of<'a>(load: &Load, about: impl Iterator<Item = &'a Held<'a>>) -> u64 {
+/// Whether a state tells the time of its enclosure. A node without a replica may hold a backup,
+/// whose age says nothing about its clock.
+fn is_dated(state: &SavedState) -> bool {
+    state.saved_ms > 0 && state.medium != Medium::Backup
+}
+
+/// The enclosures that date a state well after another one dates a later state of the same group.
+fn disputed_clocks(reports: &[Report]) -> BTreeSet<EnclosureId> {
+    let mut groups = BTreeMap::<_, Vec<Held<'_>>>::new();
+    for held @ (_, state) in states(reports).filter(|(_, state)| is_dated(state)) {
+        let group = groups.entry((state.incarnation, state.group));
+        group.or_default().push(held);
+    }
+    let mut disputed = BTreeSet::new();
+    for held in groups.values() {
+        let is_disputed = |(enclosure, state): &&Held<'_>| {
+            held.iter().any(|(other, later)| {
+                other != enclosure
+                    && later.position > state.position
+                    && later.saved_ms.saturating_add(LAG_MAX_MS) < state.saved_ms
+            })
+        };
+        disputed.extend(held.iter().filter(is_disputed).map(|(id, _)| *id));
+    }
+    disputed
+}
+
+/// The last time at which a group had no write that its load lacks, by most replicas' clocks. It is
+/// unknown if only a `disputed` one tells it.
+fn time_of<'a>(
+    load: &Load,
+    about: impl Iterator<Item = &'a Held<'a>>,
+    disputed: &BTreeSet<EnclosureId>,
+) -> u64 {
     let Some(loaded) = &load.state else {
         return 0;
     };
     let mut last = BTreeMap::new();
     for (enclosure, state) in about {
-        // A node without a replica may hold a backup, whose age says nothing about its clock.
-        let is_dated = state.saved_ms > 0 && state.medium != Medium::Backup;
-        if is_dated && state.group == loaded.group && !state.exceeds(loaded) {
+        if is_dated(state) && state.group == loaded.group && !state.exceeds(loaded) {
             let known = last.entry(*enclosure).or_default();
             *known = (state.position, state.saved_ms).max(*known);
         }
+    }
+    if last.len() == 1 && last.keys().all(|id| disputed.contains(id)) {
+        return 0;
     }
     let times = Vec::from_iter(last.into_values().map(|(_, saved_ms)| saved_ms));
     median(times, Ord::cmp).unwrap_or(loaded.saved_ms)

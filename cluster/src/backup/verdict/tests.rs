@@ -289,6 +289,23 @@ fn backups_do_not_age_the_reported_time() {
 }
 
 #[test]
+fn a_time_that_only_a_disputed_clock_tells_is_unknown() {
+    let history = History(vec![Some(3); 3 * LEN as usize]);
+    for (ahead_ms, holds_ms) in [(0, 11_000), (400 * 86_400_000, 0)] {
+        let ends = [15, 15, 15, 15, 15, 11, 15, 15, 15];
+        let mut reports = reports(&history, &ends, &[Damage::None; 9]);
+        reports.pop();
+        reports[0].states[2].is_loadable = false;
+        for state in &mut reports[1].states {
+            state.saved_ms += ahead_ms;
+        }
+        let verdict = judged(Request::Latest, &reports[0].states[0], &reports, &[]);
+        assert_eq!(verdict.completeness, Completeness::Incomplete);
+        assert_eq!(verdict.holds_ms, holds_ms);
+    }
+}
+
+#[test]
 fn a_backup_alone_is_not_known_to_be_the_latest_state() {
     let history = History(vec![Some(3); 3 * LEN as usize]);
     let mut reports = reports(&history, &[15; 9], &[Damage::None; 9]);
