@@ -108,6 +108,7 @@ pub(crate) fn verdict(
         missing_drives: verdict.missing.iter().map(ToString::to_string).collect(),
         pending: Vec::new(),
         nas_buckets: verdict.nas_buckets.clone(),
+        unproven_blobs: 0,
         advice,
     }
 }
@@ -182,6 +183,15 @@ impl fmt::Display for Verdict {
             writeln!(
                 f,
                 "  {drives} not reported, and may hold later changes: {listed}"
+            )?;
+        }
+        if self.unproven_blobs > 0 {
+            writeln!(
+                f,
+                "  the drives hold {} without a record or a proof of commit, from failed uploads \
+                 or from writes acknowledged after that time; `enfilade meta restore status \
+                 --newer` names their keys",
+                counted(self.unproven_blobs, "blob", "blobs")
             )?;
         }
         (self.pending.iter().chain(&self.advice)).try_for_each(|line| writeln!(f, "  {line}"))

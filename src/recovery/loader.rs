@@ -303,7 +303,10 @@ impl Worker {
 
 /// Compares all blobs on the drives with the records. `None` if another drive reports meanwhile.
 async fn count_newer(services: &Services, told: u32) -> Result<Option<NewerBlobs>> {
-    let mut counts = BTreeMap::new();
+    let mut newer = NewerBlobs {
+        told,
+        ..NewerBlobs::default()
+    };
     let mut after = None;
     loop {
         let inventory = services.inventory().await?;
@@ -312,12 +315,15 @@ async fn count_newer(services: &Services, told: u32) -> Result<Option<NewerBlobs
             return Ok(None);
         }
         let page = inventory.newer(after).await?;
-        for blob in page.blobs.iter().filter(|blob| blob.committed) {
-            *counts.entry(blob.partition).or_default() += 1;
+        for blob in &page.blobs {
+            match blob.committed {
+                true => *newer.counts.entry(blob.partition).or_default() += 1,
+                false => newer.unproven += 1,
+            }
         }
         after = page.next;
         if after.is_none() {
-            return Ok(Some(NewerBlobs { told, counts }));
+            return Ok(Some(newer));
         }
     }
 }

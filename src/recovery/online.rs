@@ -57,6 +57,9 @@ pub(crate) struct NewerBlobs {
     /// The number of drives that had reported their shards.
     pub(crate) told: u32,
     pub(crate) counts: BTreeMap<PartitionId, u64>,
+    /// The other blobs that no record names. They prove no write.
+    #[serde(default)]
+    pub(crate) unproven: u64,
 }
 
 /// The part of one process in the evidence.
@@ -191,7 +194,11 @@ pub async fn verdict(services: &Services) -> Result<Verdict> {
     if verdict.state == Completeness::Complete && !pending.is_empty() {
         verdict.state = Completeness::Unknown;
     }
-    Ok(Verdict { pending, ..verdict })
+    Ok(Verdict {
+        pending,
+        unproven_blobs: newer.map_or(0, |newer| newer.unproven),
+        ..verdict
+    })
 }
 
 /// The reason that a restore cannot be finished without consent. `force` skips absent drives.

@@ -59,6 +59,9 @@ pub struct Verdict {
     pub pending: Vec<String>,
     /// The buckets that hold the files of NAS volumes.
     pub nas_buckets: Vec<String>,
+    /// The blobs that no record names and no commit mark proves: failed uploads, or writes that
+    /// were acknowledged in the last seconds.
+    pub unproven_blobs: u64,
     /// A way to lose less.
     pub advice: Option<String>,
 }
