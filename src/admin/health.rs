@@ -99,6 +99,10 @@ impl Admin {
                 let failed = ports::unreachable(view.topology.enclosures.values().collect()).await;
                 let mut status = status::unknown(&format!("{error:#}"), &processes);
                 status.reasons.extend(failed.iter().map(ports::reason));
+                let awaited = self.awaited.lock().clone();
+                let awaited = awaited.filter(|_| self.ready.get().is_none());
+                let waits = |error| format!("this process is waiting to start: {error}");
+                status.reasons.extend(awaited.map(waits));
                 status.unreachable_ports = failed;
                 status
             }

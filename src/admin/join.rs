@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use enfilade_core::api::MetadataClient;
-use enfilade_core::api::error::Retry;
+use enfilade_core::api::error::{MetadataError, Retry};
 use enfilade_core::api::root::{Addresses, RootCommand, RootReply};
 use enfilade_core::env::Env;
 use enfilade_placement::{ChainId, EnclosureId, RequestId};
@@ -52,9 +52,14 @@ pub async fn join(
     }
 }
 
+/// Whether a failed [`join`] may succeed later.
+pub fn is_transient(error: &anyhow::Error) -> bool {
+    let cause = error.downcast_ref::<MetadataError>();
+    cause.is_some_and(|cause| cause.retry() != Retry::Never)
+}
+
 #[cfg(test)]
 mod tests {
-    use enfilade_core::api::error::MetadataError;
     use enfilade_core::api::level::Level;
     use enfilade_core::api::memory::MemoryMetadata;
     use enfilade_core::api::root::BootstrapParams;
@@ -92,6 +97,10 @@ mod tests {
             let addresses = Addresses { shard, meta, admin };
             let joined = join(&metadata, &env, None, ChainId::new(1), addresses).await;
             assert_eq!(joined.is_ok(), joins, "{joined:?}");
+            assert_eq!(
+                joined.is_err_and(|it| is_transient(&it)),
+                failures == ATTEMPTS
+            );
             let view = metadata.inner.watch(0, Duration::ZERO).await.unwrap();
             assert_eq!(view.topology.enclosures.len(), 1);
         }

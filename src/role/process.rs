@@ -3,6 +3,7 @@
 
 mod claim;
 mod known_replicas;
+mod registration;
 mod systemd;
 
 use std::net::SocketAddr;
@@ -14,7 +15,6 @@ use anyhow::{Result, bail};
 use enfilade_cluster::server::{Replica, StartError};
 use enfilade_cluster::settings::Settings;
 use enfilade_core::api::MetadataClient;
-use enfilade_core::api::level::Level;
 use enfilade_core::api::root::{Addresses, RootView};
 use enfilade_core::client::remote;
 use enfilade_core::env::Env;
@@ -36,10 +36,8 @@ use crate::role::incarnation;
 use crate::role::meta::{self, Bootstrapper, Meta};
 use enfilade_recovery::{Loader, Scheduler};
 
-use claim::{Claim, Decision};
 use enfilade_admin::NoEnclosures;
 use enfilade_admin::api::routes::Admin;
-use enfilade_admin::join::join;
 use enfilade_admin::keyring::Custodian;
 use enfilade_admin::model::directory::ProcessRole;
 use enfilade_admin::server::{AdminServer, bind};
@@ -303,14 +301,7 @@ impl Process {
     async fn join(&mut self, drives: Option<DriveSources>) -> Result<()> {
         self.await_cluster().await?;
         if self.config.node.is_some() || self.config.meta.is_some() {
-            let number = self.claim_number().await?;
-            // `chain order` may have moved the enclosure since it first joined.
-            let view = self.await_cluster().await?;
-            let known = number.and_then(|id| view.topology.enclosures.get(&id));
-            let known = known.filter(|_| Level::new(view.level) >= Level::THIRD);
-            let chain = known.map_or(self.config.chain, |known| known.chain);
-            let metadata = self.metadata.as_ref();
-            let id = join(metadata, &self.env, number, chain, self.addresses()?).await?;
+            let id = self.register().await?;
             self.identity.enclosure = Some(id);
             if self.meta.is_none() {
                 // Start the metadata service without replicas, so that it can receive one.
@@ -370,37 +361,6 @@ impl Process {
                 let peers = Arc::clone(&self.peers);
                 (false, meta::remote_client(peers, self.env.clone()))
             }
-        }
-    }
-
-    /// The enclosure number to join with, or `None` for the next free one.
-    async fn claim_number(&self) -> Result<Option<EnclosureId>> {
-        if self.supervised {
-            return Ok(self.identity.enclosure);
-        }
-        let mut logged = false;
-        loop {
-            let view = self.await_cluster().await?;
-            let (holds_root, metadata) = self.root_client().await;
-            let claim = Claim {
-                number: self.identity.enclosure,
-                joined_before: Identity::of(&self.config.folder)?.is_some(),
-                holds_root,
-                addresses: self.addresses()?,
-            };
-            match claim.decide(&view) {
-                Decision::Join(number) => return Ok(number),
-                Decision::Refuse(holder) => return Err(claim::refusal(holder)),
-                Decision::JoinIfSilent(holder) => {
-                    claim::ensure_silent(holder, metadata.as_ref(), &self.env).await?;
-                    return Ok(Some(holder.id));
-                }
-                Decision::Wait if !std::mem::replace(&mut logged, true) => {
-                    tracing::info!("waiting for the first metadata replicas to join");
-                }
-                Decision::Wait => {}
-            }
-            self.env.clock.sleep(PAUSE).await;
         }
     }
 
@@ -530,6 +490,7 @@ impl Process {
                     if !self.supervised {
                         self.admin.transport.check_token(&self.peers).await?;
                     }
+                    *self.admin.awaited.lock() = Some(error.to_string());
                     if !told {
                         tracing::info!(%error, "waiting for the metadata service");
                         told = true;

@@ -73,6 +73,8 @@ pub struct Admin {
     pub birth: OnceLock<Arc<dyn Bootstrapper>>,
     /// The fault of this process's metadata replicas, which may leave no leader to report it.
     pub replica_fault: OnceLock<Box<dyn Fn() -> Option<String> + Send + Sync>>,
+    /// The last error of a starting process that waits for the metadata service.
+    pub awaited: parking_lot::Mutex<Option<String>>,
     /// The listen address of this process's gateway.
     pub s3: OnceLock<std::net::SocketAddr>,
     /// This process's gateway, while it serves.
@@ -169,6 +171,7 @@ impl Admin {
             enclosures: OnceLock::new(),
             birth: OnceLock::new(),
             replica_fault: OnceLock::new(),
+            awaited: parking_lot::Mutex::default(),
             s3: OnceLock::new(),
             gateway: OnceLock::new(),
             remotes: OnceLock::new(),
