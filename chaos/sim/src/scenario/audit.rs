@@ -126,8 +126,13 @@ impl Scenario {
     async fn check_expiries(&self) -> Result<()> {
         let expiries = self.model.borrow().expiries.clone();
         for (_, key) in expiries.iter().filter(|(due, _)| *due < SystemTime::now()) {
-            let status = request("HEAD", key).send(Host::GATEWAY).await?.status;
-            ensure!(status == 404, "{key:?} has not expired");
+            let response = request("HEAD", key).send(Host::GATEWAY).await?;
+            // The days count from the date that the object's gateway gave it.
+            let modified = httpdate::parse_http_date(response.header("last-modified"));
+            if self.plan.has(Item::WrongClock) && modified.is_ok_and(|it| it > SystemTime::now()) {
+                continue;
+            }
+            ensure!(response.status == 404, "{key:?} has not expired");
             trace::mark(Item::Lifecycle);
         }
         Ok(())
