@@ -336,13 +336,8 @@ pub fn judge(evidence: Evidence<'_>) -> Verdict {
         Vec::from_iter(states(reports).filter(|(_, one)| needs_latest || is_named(one)));
     proofs.retain(|(_, state)| state.incarnation >= root.incarnation);
     let read = BTreeSet::from_iter(reports.iter().flat_map(|report| &report.drives));
-    let missing = Vec::from_iter(
-        evidence
-            .drives
-            .iter()
-            .filter(|id| !read.contains(id))
-            .copied(),
-    );
+    let missing = evidence.drives.iter().filter(|id| !read.contains(id));
+    let missing = Vec::from_iter(missing.copied());
     let fallback = reports.first().map(|one| one.enclosure).unwrap_or_default();
     let loads = evidence
         .loads
