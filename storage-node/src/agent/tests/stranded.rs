@@ -146,6 +146,8 @@ async fn rebuild_and_return(returning: Returning) {
     ward.stations.insert(2, station);
     let (drive, state) = (DriveId::new(2), DriveState::Healthy);
     root(&ward.metadata, RootCommand::SetDrive { drive, state }).await;
+    // No node runs between the end of the pause and the order.
+    root(&ward.metadata, RootCommand::PauseMoves(false)).await;
     if returning == Returning::Occupied {
         let order = MoveOrder {
             volume: ward.volume.id,
@@ -157,7 +159,6 @@ async fn rebuild_and_return(returning: Returning) {
         let begun = root(&ward.metadata, RootCommand::BeginMoves(vec![order])).await;
         assert!(matches!(begun, RootReply::Intents(intents) if intents.len() == 1));
     }
-    root(&ward.metadata, RootCommand::PauseMoves(false)).await;
     ward.until_clear().await;
     ward.volume = now(&ward).await;
     for member in 0..4 {
@@ -275,7 +276,15 @@ async fn the_entry_of_a_blob_that_no_member_holds_stays_only_while_a_record_name
     }
     let rows = [lost, BlobId::new(99)].map(|blob| ward.row(1, LedgerRange::stripes(blob, 0..=0)));
     root(&ward.metadata, RootCommand::ReportFaults(rows.to_vec())).await;
-    tokio::time::sleep(Duration::from_secs(400)).await;
+    let failures = &ward.engine(1).host().metrics().repair.put_off.clone();
+    let tried =
+        async |attempts| until("it is tried", || async { failures.get() >= attempts }).await;
+    tried(1).await;
+    assert_eq!(ward.ledger().await.len(), 2);
+    for attempt in 2..6 {
+        tokio::time::advance(Duration::from_secs(61)).await;
+        tried(attempt).await;
+    }
     assert_eq!(ward.ledger().await, rows[..1]);
     ward.stop().await;
 }
