@@ -211,6 +211,12 @@ impl Metrics {
         self.repair.traffic.with_label_values(&labels).inc_by(bytes);
     }
 
+    /// Counts the headers, padding and records without fragments that drives wrote.
+    pub(crate) fn count_overhead(&self, bytes: u64) {
+        let labels = ["log", "write"];
+        self.repair.traffic.with_label_values(&labels).inc_by(bytes);
+    }
+
     /// Registers the metrics. Call it once per process.
     ///
     /// # Errors

@@ -31,8 +31,9 @@ const PROFILE: (usize, usize) = (8, 3);
 /// The largest deviation of the raw bytes from (k+m)/k times the stored ones.
 const TOLERANCE: f64 = 0.05;
 
-/// Shorter waits for garbage and orphans. Compaction keeps its defaults.
+/// Shorter waits for garbage and orphans, and the compaction of a full drive.
 pub(super) const LIMITS: &str = r#"garbage_grace = "90s"
+compact_waste = "2%"
 orphan_age = "45s"
 orphan_interval = "10s"
 "#;

@@ -29,7 +29,7 @@ use super::Context;
 use super::repair::{LedgerCache, RepairError, ShardRepair, catch_panic};
 use crate::api::Cause;
 use crate::engine::{Engine, ShardKey, TrafficClass};
-use crate::rebuild::{Original, Rebuild, Sources, Target, window};
+use crate::rebuild::{Companion, Original, Rebuild, Sources, Target, sharing, window};
 use crate::settings::Settings;
 
 /// Initial and maximum retry delay of a failed intent. The delay doubles with each failure.
@@ -171,7 +171,8 @@ fn has_room(running: &BTreeMap<IntentId, MoveTask>, intent: &Intent, settings: &
         || (count < settings.moves_at_once as usize && (is_idle || count < FEW_MOVES))
 }
 
-/// The intents that target local drives, most urgent first.
+/// The intents that target local drives, most urgent first. A rebuild waits for an older one of
+/// its volume, which delivers its fragments.
 fn ours(context: &Context) -> Vec<(Intent, Arc<Engine>)> {
     let (view, engines) = (context.view(), context.engines());
     let goes_on = |intent: &&Intent| {
@@ -181,7 +182,8 @@ fn ours(context: &Context) -> Vec<(Intent, Arc<Engine>)> {
     let mut ours: Vec<(Intent, Arc<Engine>)> = intents
         .filter_map(|intent| {
             let engine = engines.get(&intent.to)?;
-            Some((intent.clone(), Arc::clone(engine)))
+            let waits = sharing(&view, intent).any(|other| other.id < intent.id);
+            (!waits).then(|| (intent.clone(), Arc::clone(engine)))
         })
         .collect();
     ours.sort_by_key(|(intent, _)| (intent.reason, intent.id));
@@ -338,6 +340,7 @@ fn patient(
             pace: Some(pace(intent.reason, &context.node.host().settings)),
             cause,
             window: window(),
+            companions: Companion::all(&context.view(), context.nodes.as_ref(), &volume, intent),
         },
         sources: Sources::of(
             &context.view(),

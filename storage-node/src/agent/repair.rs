@@ -234,6 +234,7 @@ fn patient(
             pace: None,
             cause: Cause::Repair,
             window: window(),
+            companions: Arc::default(),
         },
         sources: Sources::of(&view, nodes, volume, key.member, Cause::Repair),
         volume: volume.clone(),

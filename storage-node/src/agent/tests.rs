@@ -1,5 +1,6 @@
 //! The agent against a metadata service that is scripted.
 
+mod companions;
 mod doubt;
 mod dropped;
 mod full;

@@ -95,6 +95,14 @@ impl Shape {
         self.unit_for(len.saturating_sub(start).min(self.stripe_len()))
     }
 
+    /// The bytes of all fragments of a blob of `len` bytes.
+    pub fn raw_len(self, len: u64) -> u64 {
+        let (full, rest) = (len / self.stripe_len(), len % self.stripe_len());
+        let last = if rest == 0 { 0 } else { self.unit_for(rest) };
+        let per_member = full * u64::from(self.profile.unit()) + u64::from(last);
+        per_member * self.stored().count() as u64
+    }
+
     /// Maps a byte range, relative to the start of a stripe, to data fragments and the range within
     /// each.
     pub fn fragments_of(

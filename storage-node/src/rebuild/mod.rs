@@ -5,6 +5,7 @@
 //! reported (P10). A rebuild can be interrupted and restarted at any point; intact fragments are
 //! not rebuilt again.
 
+mod companions;
 mod examine;
 mod heard;
 mod sources;
@@ -19,6 +20,7 @@ use bytes::Bytes;
 use enfilade_core::api::record::{Blob, Layout};
 use enfilade_core::env;
 use enfilade_placement::{BlobId, Epoch, Profile};
+use futures::future::{join, join_all};
 use parking_lot::Mutex;
 
 use crate::api::append::{APPEND_BYTES_MAX, FragmentHeader};
@@ -30,6 +32,7 @@ use crate::erasure::checksum::{FragmentSeed, fragment_checksums};
 use crate::erasure::{Codec, ErasureError};
 use crate::host::{Budget, Host, Lease};
 
+pub(crate) use self::companions::{Companion, sharing};
 pub(crate) use self::examine::{CorruptFragment, Examination, Finding, SuspectFragments};
 pub(crate) use self::heard::{PeerInventory, given_up, know_all};
 pub(crate) use self::sources::{Holding, Original, OwnerLookup, Sources};
@@ -94,6 +97,8 @@ pub(crate) struct Target {
     pub(crate) cause: Cause,
     /// Limits the bytes in flight; see [`window`].
     pub(crate) window: Budget,
+    /// The other shards that are rebuilt from the same reads.
+    pub(crate) companions: Arc<[Companion]>,
 }
 
 /// Creates the budget for fragments in flight to one shard.
@@ -269,17 +274,30 @@ impl Rebuild {
         };
         for run in absent.chunk_by(|a, b| a.0 + 1 == b.0) {
             let bytes = bytes_of(run);
-            let memory = bytes * (shape.needed() as u64 + 1);
+            let companions = target.companions.iter();
+            let companions = companions.filter_map(|one| Some((one.member()?, one)));
+            let (others, companions): (Vec<usize>, Vec<_>) = companions
+                .filter(|(member, _)| shape.stores(*member))
+                .unzip();
+            let memory = bytes * (shape.needed() + 1 + others.len()) as u64;
             let _turn = self.turn(target, bytes, memory).await;
             let found = sources.gather(shape, run).await?;
-            let fragments = self.decode(shape, target.key, run, found).await?;
+            let members = [vec![usize::from(target.key.member)], others].concat();
+            let mut decoded = self.decode(shape, members, run, found).await?.into_iter();
+            let fragments = decoded.next().unwrap_or_default();
             // Store the owner, so that the blob can be condemned if it has died (PROTOCOLS 19).
             let label = Label {
                 blob,
                 owner: Some(owner),
                 committed: false,
             };
-            self.store(target, &label, run, &fragments).await?;
+            let deliveries = companions.into_iter().zip(decoded);
+            let deliveries =
+                deliveries.map(|(one, made)| one.deliver(&self.host.env, &label, run, made));
+            let deliveries = join_all(Vec::from_iter(deliveries));
+            join(self.store(target, &label, run, &fragments), deliveries)
+                .await
+                .0?;
             self.host.metrics.repair.rebuilt.inc_by(run.len() as u64);
             work.rebuilt += run.len() as u64;
         }
@@ -328,36 +346,25 @@ impl Rebuild {
         Ok(held)
     }
 
-    /// Decodes the shard's fragments from their sources, on a blocking thread.
+    /// Decodes the fragments of each of `members` from their sources, on a blocking thread.
     async fn decode(
         &self,
         shape: Shape,
-        key: ShardKey,
+        members: Vec<usize>,
         run: &[(u32, u32)],
         found: Vec<Vec<(usize, Bytes)>>,
-    ) -> Result<Vec<Bytes>, RebuildError> {
+    ) -> Result<Vec<Vec<Bytes>>, RebuildError> {
         let codec = self.codec(shape.profile)?;
         let units: Vec<u32> = run.iter().map(|(_, unit)| *unit).collect();
-        let member = usize::from(key.member);
         let decode = move || {
-            let one = |(unit, others): (&u32, &Vec<(usize, Bytes)>)| {
-                // In a salvage, the shard is one of its own sources.
-                if let Some((_, own)) = others.iter().find(|one| one.0 == member) {
-                    return Ok(own.clone());
-                }
-                let mut made = vec![0; *unit as usize];
-                let others: Vec<(usize, &[u8])> =
-                    others.iter().map(|(i, bytes)| (*i, &bytes[..])).collect();
-                let wanted = &mut [(member, &mut made[..])];
-                match (shape.layout, others.first()) {
-                    (Layout::Shortened, Some(other)) => {
-                        codec.reconstruct_shortened(shape.short_index(), *other, wanted)?;
-                    }
-                    _ => codec.reconstruct(&others, wanted)?,
-                }
-                Ok(Bytes::from(made))
+            let of_member = |member: &usize| {
+                let stripes = units.iter().zip(&found);
+                let one = |(unit, others): (&u32, &Vec<_>)| {
+                    decode_one(&codec, shape, *member, *unit, others)
+                };
+                stripes.map(one).collect()
             };
-            units.iter().zip(&found).map(one).collect()
+            members.iter().map(of_member).collect()
         };
         let decoded: Result<_, ErasureError> = env::spawn_blocking(decode)
             .await
@@ -409,24 +416,11 @@ impl Rebuild {
             return Ok(());
         };
         let (key, blob) = (target.key, label.blob);
-        let header = |((stripe, len), bytes): (&(u32, u32), &Bytes)| FragmentHeader {
-            len: *len,
-            checksums: fragment_checksums(
-                FragmentSeed {
-                    volume: key.volume.get(),
-                    blob: blob.get(),
-                    stripe: *stripe,
-                    index: key.member,
-                },
-                bytes,
-            )
-            .collect(),
-        };
         let append = Append {
             epoch: target.epoch,
             blob,
             first_stripe: *first_stripe,
-            fragments: run.iter().zip(fragments).map(header).collect(),
+            fragments: headers(key, blob, run, fragments),
             owner: label.owner.cloned(),
             marks: label.committed.then_some(blob).into_iter().collect(),
             payload: fragments.to_vec(),
@@ -450,6 +444,52 @@ impl Rebuild {
             self.host.env.clock.sleep(BUSY_PAUSE).await;
         }
     }
+}
+
+/// Decodes the fragment of one member, which has `unit` bytes.
+fn decode_one(
+    codec: &Codec,
+    shape: Shape,
+    member: usize,
+    unit: u32,
+    others: &[(usize, Bytes)],
+) -> Result<Bytes, ErasureError> {
+    // In a salvage, the shard is one of its own sources.
+    if let Some((_, own)) = others.iter().find(|one| one.0 == member) {
+        return Ok(own.clone());
+    }
+    let mut made = vec![0; unit as usize];
+    let others = Vec::from_iter(others.iter().map(|(index, bytes)| (*index, &bytes[..])));
+    let wanted = &mut [(member, &mut made[..])];
+    match (shape.layout, others.first()) {
+        (Layout::Shortened, Some(other)) => {
+            codec.reconstruct_shortened(shape.short_index(), *other, wanted)?;
+        }
+        _ => codec.reconstruct(&others, wanted)?,
+    }
+    Ok(Bytes::from(made))
+}
+
+/// The lengths and checksums of a shard's fragments.
+fn headers(
+    key: ShardKey,
+    blob: BlobId,
+    run: &[(u32, u32)],
+    fragments: &[Bytes],
+) -> Vec<FragmentHeader> {
+    let header = |((stripe, len), bytes): (&(u32, u32), &Bytes)| {
+        let seed = FragmentSeed {
+            volume: key.volume.get(),
+            blob: blob.get(),
+            stripe: *stripe,
+            index: key.member,
+        };
+        FragmentHeader {
+            len: *len,
+            checksums: fragment_checksums(seed, bytes).collect(),
+        }
+    };
+    run.iter().zip(fragments).map(header).collect()
 }
 
 /// The total length of fragments given as (stripe, length).

@@ -32,10 +32,10 @@ pub(crate) struct Sources {
 }
 
 #[derive(Clone)]
-struct Source {
-    member: usize,
-    client: Arc<dyn ShardClient>,
-    at: ShardAddress,
+pub(super) struct Source {
+    pub(super) member: usize,
+    pub(super) client: Arc<dyn ShardClient>,
+    pub(super) at: ShardAddress,
 }
 
 /// One member's inventory entry for a blob.
@@ -60,7 +60,7 @@ pub(crate) enum OwnerLookup {
 
 impl Source {
     /// The source for a member, unless it is known to be unavailable.
-    fn of(
+    pub(super) fn of(
         view: &RootView,
         nodes: &dyn Nodes,
         volume: &Volume,

@@ -17,14 +17,17 @@ use bytes::Bytes;
 use enfilade_core::api::MetadataClient;
 use enfilade_core::api::root::RootView;
 use enfilade_placement::{
-    ClusterId, DriveId, EnclosureId, Epoch, Generation, Incarnation, Volume, VolumeId, VolumeState,
+    BlobId, ClusterId, DriveId, EnclosureId, Epoch, Generation, Incarnation, Volume, VolumeId,
+    VolumeState,
 };
 use parking_lot::{Mutex, RwLock};
 
 use self::volumes::Volumes;
 use crate::api::append::{AppendAck, AppendHeader, AppendRequest};
 use crate::api::error::ShardError;
-use crate::api::read::{FragmentFault, InventoryPage, InventoryRequest, ReadRequest, Verifier};
+use crate::api::read::{
+    FragmentFault, FragmentRange, InventoryPage, InventoryRequest, ReadRequest, Verifier,
+};
 use crate::api::{Cause, ShardAddress};
 use crate::engine::{Admission, Append, Blocks, Engine, EngineError, ShardKey, TrafficClass};
 use crate::host::{Host, Lease};
@@ -33,6 +36,9 @@ use crate::wire::PortProbe;
 /// The longest that a move's read waits for the source drive's rate limit. The caller has a
 /// deadline.
 const PACED_MAX: Duration = Duration::from_secs(5);
+
+/// The same for fragments that a rebuild delivers.
+const DELIVERY_PACED_MAX: Duration = Duration::from_secs(1);
 
 /// The identity of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -69,6 +75,8 @@ pub(crate) struct AdmittedAppend {
     engine: Arc<Engine>,
     admission: Admission,
     header: AppendHeader,
+    /// [`Cause::Put`], or [`Cause::Repair`] for the delivery of another member's rebuild.
+    cause: Cause,
 }
 
 impl StorageNode {
@@ -201,15 +209,21 @@ impl StorageNode {
     ) -> Result<AdmittedAppend, ShardError> {
         check::header(&header)?;
         let engine = self.engine(&header.at)?;
-        self.check_open(&header.at).await?;
+        let cause = self.check_open(&header.at).await?;
+        let bytes = header.payload_len() as u64;
+        if cause == Cause::Repair {
+            let pace = TrafficClass::Repair(self.host.settings.rebuild_rate.get());
+            engine.spend(bytes, pace, DELIVERY_PACED_MAX).await;
+        }
         let admission = engine
-            .await_admission(header.payload_len() as u64, Cause::Put, held)
+            .await_admission(bytes, cause, held)
             .await
             .map_err(|error| shard_error(header.at.volume, error))?;
         Ok(AdmittedAppend {
             engine,
             admission,
             header,
+            cause,
         })
     }
 
@@ -251,11 +265,11 @@ impl StorageNode {
     }
 
     /// Checks that the volume accepts appends at exactly this epoch, and that the drive is the
-    /// addressed member (PROTOCOLS 11).
-    async fn check_open(&self, at: &ShardAddress) -> Result<(), ShardError> {
+    /// addressed member (PROTOCOLS 11) or the target of its rebuild. Returns which of the two.
+    async fn check_open(&self, at: &ShardAddress) -> Result<Cause, ShardError> {
         let Some(volume) = self.volumes.at_least(at.volume, at.epoch).await? else {
             return if self.volumes.trusts() {
-                Ok(())
+                Ok(Cause::Put)
             } else {
                 Err(ShardError::NotOpen(at.volume))
             };
@@ -276,12 +290,15 @@ impl StorageNode {
         if self.volumes.is_returned(at.drive) {
             return Err(ShardError::NotOpen(at.volume));
         }
+        if volume.state == VolumeState::Sealed && self.volumes.is_rebuilt_at(at) {
+            return Ok(Cause::Repair);
+        }
         // A suspended volume still accepts appends to extents already started (PROTOCOLS 14).
         if !matches!(volume.state, VolumeState::Open | VolumeState::Suspended) {
             return Err(ShardError::NotOpen(at.volume));
         }
         match volume.members.get(usize::from(at.member)) {
-            Some(Some(drive)) if *drive == at.drive => Ok(()),
+            Some(Some(drive)) if *drive == at.drive => Ok(Cause::Put),
             _ => Err(ShardError::NotHere(at.generation)),
         }
     }
@@ -415,6 +432,7 @@ impl AdmittedAppend {
             engine,
             admission,
             header,
+            cause,
         } = self;
         let (key, volume) = (shard_key(&header.at), header.at.volume);
         if header.fragments.is_empty() {
@@ -426,6 +444,7 @@ impl AdmittedAppend {
             });
         }
         let bytes = header.payload_len() as u64;
+        let delivered = (cause == Cause::Repair).then(|| fragments.clone());
         let append = Append {
             epoch: header.at.epoch,
             blob: header.blob,
@@ -437,12 +456,47 @@ impl AdmittedAppend {
         };
         let began = engine.host().env.clock.now();
         let ack = engine.append(key, append, admission).await;
-        if ack.is_ok() {
-            engine.observe(began, bytes);
-            engine.host().metrics.count_write(Cause::Put, bytes);
+        let ack = ack.map_err(|error| shard_error(volume, error))?;
+        engine.host().metrics.count_write(cause, bytes);
+        match delivered {
+            None => engine.observe(began, bytes),
+            Some(fragments) => {
+                read_back(&engine, key, (header.blob, header.first_stripe), &fragments).await?;
+            }
         }
-        ack.map_err(|error| shard_error(volume, error))
+        Ok(ack)
     }
+}
+
+/// Verifies delivered fragments, as a rebuild does its own (P10).
+async fn read_back(
+    engine: &Arc<Engine>,
+    key: ShardKey,
+    (blob, first_stripe): (BlobId, u32),
+    fragments: &[Bytes],
+) -> Result<(), ShardError> {
+    let range = |(stripe, bytes): (u32, &Bytes)| FragmentRange {
+        stripe,
+        offset: 0,
+        len: u32::try_from(bytes.len()).unwrap_or(u32::MAX),
+    };
+    let ranges = Vec::from_iter((first_stripe..=u32::MAX).zip(fragments).map(range));
+    let answers = engine.read(key, blob, ranges.clone()).await;
+    let metrics = &engine.host().metrics;
+    for ((answer, range), sent) in answers.into_iter().zip(&ranges).zip(fragments) {
+        if answer.ok().and_then(|blocks| blocks.cut(range)).as_ref() != Some(sent) {
+            let stripe = range.stripe;
+            // Otherwise the move would take the unverified fragments for intact. A failed delete
+            // fails the drive, and with it the move.
+            let last = ranges.last().map_or(stripe, |last| last.stripe);
+            let _ = engine.delete(key, blob, vec![(stripe, last)]).await;
+            let text = format!("stripe {stripe} of blob {blob} failed read-back verification");
+            return Err(ShardError::DriveFailed(text));
+        }
+        metrics.count_read(Cause::Repair, sent.len() as u64);
+        metrics.repair.rebuilt.inc();
+    }
+    Ok(())
 }
 
 fn shard_key(at: &ShardAddress) -> ShardKey {

@@ -10,6 +10,7 @@ use parking_lot::{Mutex, MutexGuard};
 
 use crate::api::ShardAddress;
 use crate::api::error::ShardError;
+use crate::rebuild::sharing;
 
 /// The most cached lookups. These are sealed volumes, which the view omits.
 const KEPT_MAX: usize = 4096;
@@ -122,6 +123,15 @@ impl Volumes {
         let known = self.known();
         let drive = known.view.topology.drives.get(&drive);
         drive.is_some_and(|drive| drive.state == DriveState::Returned)
+    }
+
+    /// Whether the shard is being rebuilt on that drive, so that another rebuild of its volume may
+    /// deliver fragments (PROTOCOLS 21).
+    pub(super) fn is_rebuilt_at(&self, at: &ShardAddress) -> bool {
+        let view = Arc::clone(&self.known().view);
+        let intent = view.moves.intent(at.volume, at.member);
+        intent
+            .is_some_and(|intent| intent.to == at.drive && sharing(&view, intent).next().is_some())
     }
 
     /// Confirms with the root group that a shard without a local log belongs to this drive. A shard

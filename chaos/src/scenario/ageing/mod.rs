@@ -87,6 +87,8 @@ impl Run {
         for limit in ["garbage_grace=90s", "orphan_age=90s", "orphan_interval=10s"] {
             cluster.limit(limit);
         }
+        // The space of the logs is judged, so they are compacted as on a full drive.
+        cluster.limit("compact_waste=2%");
         cluster.up(options.patience()).await?;
         let mut stage = Stage::on(ground, options, cluster, None).await?;
         let store = Arc::new(Patient::new(stage.s3.clone()));

@@ -18,7 +18,7 @@ use enfilade_core::api::space;
 use enfilade_core::client::documents::DocumentCache;
 use enfilade_core::env;
 use enfilade_placement::choose::is_below_fill_limit;
-use enfilade_placement::{BlobId, Volume, VolumeId, VolumeKind};
+use enfilade_placement::{BlobId, Profile, Volume, VolumeId, VolumeKind};
 use futures::stream::{self, StreamExt};
 
 use crate::agent::Context;
@@ -88,11 +88,14 @@ fn has_space(context: &Context) -> bool {
 }
 
 /// The kinds that are full (PROTOCOLS 15). A node with space frees nothing that a pool needs, so it
-/// looks only if the standard class lacks volumes.
+/// looks only if the default class lacks volumes.
 async fn full_kinds(context: &Context, documents: &DocumentCache) -> BTreeSet<VolumeKind> {
     let view = context.view();
-    let is_relevant = space::lacks_volumes(&view) || !has_space(context);
-    let Some(profile) = view.profile.filter(|_| is_relevant) else {
+    let is_relevant = |profile: &Profile| {
+        let known = ClassCatalog::new(&documents.current(), *profile);
+        space::lacks_volumes_of(&view, known.default_class().kind()) || !has_space(context)
+    };
+    let Some(profile) = view.profile.filter(is_relevant) else {
         return BTreeSet::new();
     };
     // After a failure, the last known classes are good enough.

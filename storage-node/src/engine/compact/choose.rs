@@ -7,21 +7,24 @@ use crate::engine::{ShardKey, ShardStats, SpaceUsage};
 const RESIDUE: u64 = BLOCK + 512;
 /// The cost of creating and syncing a file, in bytes copied.
 const FILE_COST: u64 = 64 * 1024;
-/// A drive within this percentage of its capacity from the limit counts as full.
-const NEARLY_FULL_PERCENT: u8 = 5;
-/// Thresholds of the gain, in percent of the cost. Below the first a log is left alone, even on a
-/// full drive. Above the second it is compacted regardless of the drive's total waste.
-const WORTHLESS_PERCENT: u8 = 5;
-const PAYS_PERCENT: u8 = 100;
-/// An idle log may keep this fraction of the tolerated waste. Waiting makes its copy no cheaper.
-const IDLE_DIVISOR: u8 = 3;
+/// Compaction is urgent within this percentage of a drive's capacity from its limit: with the
+/// default limit, 3 % before volumes stop opening.
+const URGENT_PERCENT: u8 = 8;
+/// Up to this fill, in percent, a drive has room.
+const ROOMY_PERCENT: u128 = 50;
+/// The gain that a compaction needs, in percent of its copy: on a drive with room, and when it is
+/// urgent. In between, it falls with the free space.
+const PAYS_PERCENT: u128 = 100;
+const WORTHLESS_PERCENT: u128 = 5;
+/// An idle log keeps at most this multiple of `waste_percent`. Waiting makes its copy no cheaper.
+const IDLE_FACTOR: u128 = 2;
 /// A log this many times longer than its allocation is mostly holes, which burden the file system
 /// and slow down scans.
 const HOLES: u64 = 8;
 const HOLES_MIN: u64 = 1024 * 1024;
 
 /// Chooses the next shard to compact, if any is worthwhile. `available` is the free space of the
-/// file system; `waste_percent` is the waste tolerated across the drive; `full_percent` is the
+/// file system; `waste_percent` bounds the waste of idle logs; `full_percent` is the
 /// usage at which appends are rejected.
 pub(crate) fn choose(
     shards: impl Iterator<Item = ShardStats>,
@@ -30,25 +33,36 @@ pub(crate) fn choose(
     is_idle: impl Fn(&ShardStats) -> bool,
 ) -> Option<ShardKey> {
     let shards: Vec<ShardStats> = shards.filter(|shard| shard.damaged == 0).collect();
-    let allocated: u128 = shards.iter().map(|s| u128::from(s.allocated())).sum();
-    let waste: u128 = shards.iter().map(|s| u128::from(gain(s))).sum();
-    let limit = full_percent.saturating_sub(NEARLY_FULL_PERCENT);
-    let full = is_above(fill.used.into(), fill.capacity.into(), limit.into());
-    let urgent = full || is_above(waste, allocated, waste_percent.into());
+    let busy_percent = required_gain(fill, full_percent.saturating_sub(URGENT_PERCENT));
+    let idle_percent =
+        (u128::from(waste_percent) * IDLE_FACTOR).clamp(WORTHLESS_PERCENT, busy_percent);
     let cost = |shard: &ShardStats| u128::from(copy(shard) + FILE_COST);
     let pays = |shard: &&ShardStats| {
-        let percent = match () {
-            () if urgent => WORTHLESS_PERCENT,
-            () if is_idle(shard) => WORTHLESS_PERCENT.max(waste_percent / IDLE_DIVISOR),
-            () => PAYS_PERCENT,
+        let percent = if is_idle(shard) {
+            idle_percent
+        } else {
+            busy_percent
         };
         let holes = shard.log_bytes > HOLES * (shard.allocated() + HOLES_MIN);
-        holes || is_above(gain(shard).into(), cost(shard), percent.into())
+        // The cost of the file does not rise with the room: it is no flash wear.
+        let gain = u128::from(gain(shard));
+        holes
+            || (is_above(gain, copy(shard).into(), percent)
+                && is_above(gain, cost(shard), WORTHLESS_PERCENT))
     };
     let worth = |shard: &&ShardStats| u128::from(gain(shard)) * 1_000_000 / cost(shard);
     let fits = |shard: &&ShardStats| copy(shard) <= available;
     let best = shards.iter().filter(pays).filter(fits).max_by_key(worth);
     best.map(|shard| shard.key)
+}
+
+/// The gain that a busy log needs at this fill, in percent of its copy.
+fn required_gain(fill: SpaceUsage, urgent_percent: u8) -> u128 {
+    let used = u128::from(fill.used) * 100 / u128::from(fill.capacity.max(1));
+    let urgent = u128::from(urgent_percent);
+    let span = urgent.saturating_sub(ROOMY_PERCENT).max(1);
+    let room = urgent.saturating_sub(used).min(span);
+    WORTHLESS_PERCENT + (PAYS_PERCENT - WORTHLESS_PERCENT) * room / span
 }
 
 /// The bytes that compacting a log frees.
@@ -108,11 +122,19 @@ mod tests {
     }
 
     #[test]
-    fn the_log_that_gives_back_most_for_its_cost_is_chosen_once_there_is_much_waste() {
-        let little = [shard(1, 100 * MIB, 10 * MIB), shard(2, 100 * MIB, 19 * MIB)];
-        assert_eq!(chosen(&little, 200), None);
-        let much = [shard(1, 100 * MIB, 12 * MIB), shard(2, 100 * MIB, 30 * MIB)];
-        assert_eq!(chosen(&much, 200), Some(2));
+    fn the_gain_that_a_log_needs_falls_with_the_free_space() {
+        for (waste, left_at, compacted_at) in [
+            (45, 500, 600),
+            (30, 650, 750),
+            (10, 800, 860),
+            (6, 850, 870),
+        ] {
+            let shards = [shard(1, 50 * MIB, MIB), shard(2, 50 * MIB, waste * MIB / 2)];
+            assert_eq!(chosen(&shards, left_at), None, "{waste} %");
+            assert_eq!(chosen(&shards, compacted_at), Some(2), "{waste} %");
+        }
+        let both = [shard(1, 50 * MIB, 30 * MIB), shard(2, 50 * MIB, 40 * MIB)];
+        assert_eq!(chosen(&both, 200), Some(2));
     }
 
     #[test]
@@ -120,7 +142,7 @@ mod tests {
         let mut shards = vec![shard(1, 900 * MIB, 0), shard(2, 10 * MIB, 6 * MIB)];
         assert_eq!(chosen(&shards, 910), Some(2));
         shards[1] = shard(2, MIB / 32, MIB / 64);
-        assert_eq!(chosen(&shards, 900), None);
+        assert_eq!(chosen(&shards, 500), None);
         shards[1] = ShardStats {
             live: MIB,
             punched: 99 * MIB,
@@ -130,13 +152,12 @@ mod tests {
     }
 
     #[test]
-    fn an_idle_log_keeps_a_twentieth_of_waste_at_most() {
-        let mut shards = [shard(1, 100 * MIB, 4 * MIB), shard(2, 100 * MIB, 5 * MIB)];
+    fn while_there_is_room_an_idle_log_copies_less_than_four_bytes_to_free_one() {
+        let shards = [shard(1, 100 * MIB, 20 * MIB), shard(2, 100 * MIB, 25 * MIB)];
         assert_eq!(chosen_if(&shards, 200, false), None);
         assert_eq!(chosen_if(&shards, 200, true), Some(2));
-        shards[1] = shard(2, MIB / 8, MIB / 64);
-        assert_eq!(chosen_if(&shards, 200, true), Some(2));
-        assert_eq!(chosen_if(&shards[..1], 200, true), None);
+        assert_eq!(chosen_if(&shards[..1], 700, true), None);
+        assert_eq!(chosen_if(&shards[..1], 850, true), Some(1));
     }
 
     #[test]

@@ -331,15 +331,17 @@ impl OpenLog {
         record.pad(header, self.log.row.incarnation, *offset);
         let padding = record.padding as usize;
         self.log.tail = *offset + record.span(header.len());
-        let mut data = Vec::new();
+        let (mut data, mut overhead) = (Vec::new(), padding);
         for at in &self.part.records {
             let WrittenRecord { order, staged, .. } = &mut written[*at];
+            overhead += staged.header.len();
             data.push(Bytes::from(std::mem::take(&mut staged.header)));
             if let Work::Append { payload, .. } = &mut order.work {
                 data.append(payload);
             }
         }
         data.push(Bytes::from_static(&ZEROS[..padding]));
+        self.engine.host().metrics.count_overhead(overhead as u64);
         Some(LogWrite {
             log,
             engine: Arc::clone(&self.engine),
