@@ -87,6 +87,8 @@ mod tls;
 mod users;
 #[path = "e2e/versions.rs"]
 mod versions;
+#[path = "e2e/widening.rs"]
+mod widening;
 
 use aws_sdk_s3::error::{ProvideErrorMetadata, SdkError};
 use aws_smithy_runtime_api::client::orchestrator::HttpResponse;

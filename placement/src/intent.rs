@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::durability::{Layout, Rates, annual_loss, nines};
 use crate::profile::Profile;
+use crate::rebuild::RebuildSpeed;
 use crate::replicas::{REPLICAS_MAX, replica_count, tolerates};
 
 /// The most enclosures whose loss the metadata can survive.
@@ -25,7 +26,18 @@ pub const DATA_CHOSEN_MAX: u8 = 32;
 const PARITY_CHOSEN_MAX: u8 = 6;
 
 /// A wider profile is suggested if it saves at least this share of the raw space.
-const SAVING_MIN: f64 = 0.05;
+pub(crate) const SAVING_MIN: f64 = 0.05;
+
+/// With fewer parity fragments, one corrupt block during a rebuild loses data.
+const PARITY_MIN: usize = 2;
+
+/// A suggested profile has at most this many parity fragments, since small objects are stored in
+/// one more copy than that. With more data fragments than the second, it has more than two.
+const PARITY_SUGGESTED_MAX: usize = 4;
+const DATA_WITH_LEAST_PARITY_MAX: usize = 12;
+
+/// A wider profile may cost one nine, or any above this many.
+const NINES_ENOUGH: f64 = 11.0;
 
 /// The protection and overhead that a storage class must have. Every part is optional.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -114,12 +126,17 @@ pub struct MetadataHosts {
 }
 
 impl MetadataHosts {
-    fn protection(self, profile: Profile, rates: Rates) -> Protection {
+    /// The number of replicas of a group, once a class has `profile`.
+    pub fn replicas(self, profile: Profile) -> usize {
         let hosts = match self.most {
             0 => self.enclosures,
             most => self.enclosures.min(most),
         };
-        let replicas = replica_count(self.widest_m.max(profile.m()), hosts).max(1);
+        replica_count(self.widest_m.max(profile.m()), hosts).max(1)
+    }
+
+    fn protection(self, profile: Profile, rates: Rates) -> Protection {
+        let replicas = self.replicas(profile);
         Protection::of(tolerates(replicas), vec![1; replicas], rates)
     }
 }
@@ -169,6 +186,8 @@ pub struct Resources {
     pub metadata: MetadataHosts,
     /// The failure and repair rates.
     pub rates: Rates,
+    /// The speed of rebuilds and the bytes of a drive, which give each profile its own repair time.
+    pub rebuilds: Option<(RebuildSpeed, u64)>,
 }
 
 impl Resources {
@@ -190,9 +209,12 @@ impl Resources {
         self.require(profile, intent)
     }
 
-    /// Chooses the profile with the least overhead that meets `intent` with one member per
-    /// enclosure. If the intent demands no protection, profiles with `usual_m` parity fragments are
-    /// preferred to those with fewer.
+    /// Chooses the profile with the least overhead that meets `intent`, with at least two parity
+    /// fragments where the drives allow. If the intent demands no protection, profiles with
+    /// `usual_m` parity fragments are preferred to those with fewer.
+    ///
+    /// An intent that names no number of enclosures survives as many as the best profile with one
+    /// member per enclosure.
     ///
     /// # Errors
     /// With the cause, if there is none.
@@ -202,40 +224,85 @@ impl Resources {
             Some(_) => 0,
             None => usual_m,
         };
-        let fitting = possible.iter().copied().filter(|profile| {
-            profile.width() <= self.drives.len() && intent.accepts(self.protection(*profile))
+        let mut fitting = possible.clone();
+        fitting.retain(|profile| {
+            profile.width() <= self.drives.iter().sum()
+                && self.meets(*profile, 0, intent)
+                && intent.accepts(self.metadata.protection(*profile, self.rates))
         });
         let rank = |profile: &Profile| (usual_m.saturating_sub(profile.m()), cost(*profile));
-        if let Some(best) = fitting.min_by_key(rank) {
-            return Ok(best);
+        if intent.survive_enclosures.is_none() {
+            let spread = fitting.iter().filter(|it| it.width() <= self.drives.len());
+            let least = spread
+                .copied()
+                .min_by_key(rank)
+                .map_or(0, |it| self.survived(it));
+            fitting.retain(|profile| self.survived(*profile) >= least);
         }
-        let narrowest = possible.iter().min_by_key(|one| (one.width(), one.m()));
-        let profile = *narrowest.unwrap_or(&possible[0]);
-        Err(Unmet::Hardware(Missing {
-            profile,
-            drives: 0,
-            enclosures: profile.width().saturating_sub(self.drives.len()),
-            metadata_enclosures: self.missing_hosts(profile, intent)?,
-        }))
+        let best = fitting.into_iter().min_by_key(|profile| {
+            (
+                profile.m() < PARITY_MIN,
+                !self.fits(*profile),
+                rank(profile),
+            )
+        });
+        best.map_or_else(|| self.least_missing(possible, intent), Ok)
     }
 
-    /// Whether `wider` saves space compared with `current`, and protects at least as well.
+    /// Refuses with the fewest further enclosures that make one of the `possible` profiles fit.
+    fn least_missing(
+        &self,
+        possible: Vec<Profile>,
+        intent: &ClassIntent,
+    ) -> Result<Profile, Unmet> {
+        let rank = |unmet: &(Profile, Unmet)| match unmet.1 {
+            Unmet::Hardware(lack) => {
+                let enclosures = lack.enclosures.max(lack.metadata_enclosures);
+                (enclosures, unmet.0.width(), unmet.0.m())
+            }
+            _ => (usize::MAX, unmet.0.width(), unmet.0.m()),
+        };
+        let refused = |profile: &Profile| Some((*profile, self.require(*profile, intent).err()?));
+        let least = possible.iter().filter_map(refused).min_by_key(rank);
+        least.map_or(Ok(possible[0]), |(_, unmet)| Err(unmet))
+    }
+
+    /// Whether `wider` saves space compared with `current`, and survives as many lost drives and
+    /// enclosures. Its longer rebuilds may cost one nine, or any above eleven.
     pub fn improves(&self, current: Profile, wider: Profile) -> bool {
-        if wider.width() > self.drives.len()
-            || wider.m() < current.m()
-            || overhead(wider) > overhead(current) * (1.0 - SAVING_MIN)
-        {
-            return false;
-        }
-        let (old, new) = (self.protection(current), self.protection(wider));
-        new.enclosures >= old.enclosures && new.nines >= old.nines
+        let nines = |profile| self.protection(profile).nines;
+        self.fits(wider)
+            && wider.m() >= current.m()
+            && overhead(wider) <= overhead(current) * (1.0 - SAVING_MIN)
+            && self.survived(wider) >= self.survived(current)
+            && nines(wider) >= NINES_ENOUGH.min(nines(current) - 1.0)
     }
 
     /// The cheapest profile that [improves](Self::improves) on `current`.
     pub fn wider(&self, current: Profile) -> Option<Profile> {
-        let mut usual: Vec<_> = candidates().filter(|p| p.k() <= DATA_PREFERRED).collect();
-        usual.sort_by_key(|profile| cost(*profile));
-        usual.into_iter().find(|one| self.improves(current, *one))
+        let mut profiles = self.wide_profiles().into_iter();
+        profiles.find(|one| self.improves(current, *one))
+    }
+
+    /// The profiles that may be suggested, by their overhead; of equal ones, the safest first.
+    pub(crate) fn wide_profiles(&self) -> Vec<Profile> {
+        let mut profiles = Vec::from_iter(candidates().filter(|profile| {
+            let least = PARITY_MIN + usize::from(profile.k() > DATA_WITH_LEAST_PARITY_MAX);
+            (least..=PARITY_SUGGESTED_MAX).contains(&profile.m()) && self.fits(*profile)
+        }));
+        profiles.sort_by_key(|profile| (overhead_key(*profile), Reverse(profile.m())));
+        profiles
+    }
+
+    /// Whether each member has its own enclosure, or else a drive is left to rebuild on.
+    fn fits(&self, profile: Profile) -> bool {
+        profile.width() <= self.drives.len() || profile.width() < self.drives.iter().sum()
+    }
+
+    /// The enclosures of [`Self::protection`], without the cost of the durability estimate.
+    pub(crate) fn survived(&self, profile: Profile) -> usize {
+        let metadata = tolerates(self.metadata.replicas(profile));
+        self.data_survived(profile, 0).min(metadata)
     }
 
     /// Keeps the profiles that meet `intent` on unlimited hardware. The result is not empty.
@@ -270,7 +337,7 @@ impl Resources {
 
     /// Checks the hardware for a profile that is [possible](Self::possible).
     fn require(&self, profile: Profile, intent: &ClassIntent) -> Result<(), Unmet> {
-        let lacks = |more: &usize| !intent.accepts(self.data_protection(profile, *more));
+        let lacks = |more: &usize| !self.meets(profile, *more, intent);
         let enclosures = match intent.survive_enclosures.or(intent.nines) {
             Some(_) if lacks(&0) => {
                 let for_full_spread = profile.width().saturating_sub(self.drives.len());
@@ -309,8 +376,39 @@ impl Resources {
         }
     }
 
+    /// Whether the fragments meet `intent`, if there were `more` enclosures with enough drives.
+    fn meets(&self, profile: Profile, more: usize, intent: &ClassIntent) -> bool {
+        self.data_survived(profile, more) >= intent.survive()
+            && (intent.nines.is_none() || intent.accepts(self.data_protection(profile, more)))
+    }
+
+    fn data_survived(&self, profile: Profile, more: usize) -> usize {
+        let survived = |(spare, members): (usize, Vec<u8>)| {
+            enclosures_survived(spare, members.into_iter().map(usize::from))
+        };
+        self.layout(profile, more).map_or(0, survived)
+    }
+
     /// The protection of the fragments, if there were `more` enclosures with enough drives.
     fn data_protection(&self, profile: Profile, more: usize) -> Protection {
+        let Some((spare, members)) = self.layout(profile, more) else {
+            return Protection {
+                enclosures: 0,
+                nines: 0.0,
+            };
+        };
+        let rates = self.rebuilds.map_or(self.rates, |(speed, drive_bytes)| {
+            let largest = self.drives.iter().copied().max().unwrap_or(1);
+            let drives = [self.drives.clone(), vec![largest; more]].concat();
+            let times = speed.times(profile, &drives, drive_bytes);
+            times.rates(self.rates.drive_a_year, self.rates.enclosure_a_year)
+        });
+        Protection::of(spare, members, rates)
+    }
+
+    /// The spare members of a new volume, and the members in each of its enclosures. `None` if it
+    /// would have fewer than `k`.
+    fn layout(&self, profile: Profile, more: usize) -> Option<(usize, Vec<u8>)> {
         let added = std::iter::repeat_n(profile.width(), more);
         let drives: Vec<usize> = self.drives.iter().copied().chain(added).collect();
         // Members go to the enclosures in turn, as in `choose::choose`.
@@ -325,13 +423,7 @@ impl Resources {
             vacant -= 1;
         }
         members.retain(|count| *count > 0);
-        match profile.m().checked_sub(vacant) {
-            Some(spare) => Protection::of(spare, members, self.rates),
-            None => Protection {
-                enclosures: 0,
-                nines: 0.0,
-            },
-        }
+        Some((profile.m().checked_sub(vacant)?, members))
     }
 }
 

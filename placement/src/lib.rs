@@ -8,6 +8,7 @@
 //! and their version bytes belong to those crates.
 
 pub(crate) mod bound;
+pub mod capacity;
 pub mod choose;
 pub mod coverage;
 pub mod durability;
@@ -19,13 +20,16 @@ pub mod plan;
 pub mod pool;
 pub mod profile;
 pub mod reach;
+pub mod rebuild;
 pub mod replicas;
 #[cfg(any(test, feature = "test-util"))]
 pub mod sample;
 pub mod seed;
 #[cfg(any(test, feature = "test-util"))]
 pub mod simulate;
+pub mod sizing;
 pub mod spread;
+pub mod tolerance;
 pub mod topology;
 pub mod units;
 pub mod volume;

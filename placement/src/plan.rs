@@ -330,15 +330,19 @@ impl Snapshot {
     }
 }
 
-/// The fill of the fullest and of the emptiest drive that takes shards, in millionths.
+/// The fill of the fullest and of the emptiest drive that stays in service, in millionths.
 fn fill_range(sites: &Sites, used: &[u64]) -> (u64, u64) {
-    let takes = sites.all().filter(|d| sites.role(*d) == Role::Takes);
+    let stays = |drive: &u32| {
+        !matches!(sites.role(*drive), Role::Lost | Role::Leaves)
+            && sites.readable[*drive as usize]
+            && sites.capacity[*drive as usize] > 0
+    };
     let fill = |drive: u32| {
         let drive = drive as usize;
         let bytes = u128::from(used[drive]) + u128::from(sites.other[drive]);
         u64::try_from(bytes * 1_000_000 / u128::from(sites.capacity[drive])).unwrap_or(u64::MAX)
     };
-    let fills: Vec<u64> = takes.map(fill).collect();
+    let fills: Vec<u64> = sites.all().filter(stays).map(fill).collect();
     let (most, least) = (fills.iter().max(), fills.iter().min());
     (most.copied().unwrap_or(0), least.copied().unwrap_or(0))
 }

@@ -66,12 +66,18 @@ pub struct Status {
     /// The space of all drives that are present.
     #[serde(default)]
     pub space: Option<Space>,
-    /// Whether writes are refused for lack of space.
+    /// Whether writes to the default class are refused for lack of space.
     #[serde(default)]
     pub full: bool,
     /// How many more losses the cluster survives in its present state.
     #[serde(default)]
     pub tolerance_left: Option<Tolerance>,
+    /// The further losses that every object survives, from the actual placement.
+    #[serde(default)]
+    pub survives: Option<classes::Survival>,
+    /// Free space that cannot be written; `null` while there is little.
+    #[serde(default)]
+    pub stranded: Option<classes::Stranded>,
     /// Ports of enclosures that do not accept connections.
     #[serde(default)]
     pub unreachable_ports: Vec<UnreachablePort>,

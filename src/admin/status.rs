@@ -13,6 +13,7 @@ pub(super) mod metrics;
 pub mod ports;
 pub(super) mod space;
 mod stripes;
+pub(super) mod survival;
 pub(super) mod tally;
 pub(super) mod unreadable;
 pub(super) mod unreported;
@@ -34,7 +35,7 @@ use enfilade_core::api::query::{GroupStatus, Usage};
 use enfilade_core::api::roles::{RoleReport, SILENCE};
 use enfilade_core::api::root::{LedgerRow, RootView};
 pub use enfilade_host::plural::duration;
-use enfilade_placement::health::{Survival, survival};
+use enfilade_placement::health::{self, Survival};
 use enfilade_placement::replicas::tolerates;
 use enfilade_placement::{
     Drive, DriveId, DriveState, EnclosureId, EnclosureState, PartitionId, Topology, Volume,
@@ -102,10 +103,13 @@ impl Facts {
             && Stripes::of(topology, &self.ledger_volumes, &self.ledger).unreadable > 0
     }
 
-    /// The least `m` of the cluster's profile and of all volumes.
+    /// The least `m` of the default class and of all volumes.
     fn least_parity(&self) -> usize {
+        let default = self
+            .catalog()
+            .map(|catalog| catalog.default_class().profile);
         let profiles = self.tally.kinds.keys().map(|kind| kind.profile);
-        let parities = profiles.chain(self.view.profile).map(|profile| profile.m());
+        let parities = profiles.chain(default).map(|profile| profile.m());
         parities.min().unwrap_or(0)
     }
 }
@@ -135,6 +139,8 @@ pub(crate) fn build(facts: &Facts, processes: &[model::Process]) -> model::Statu
     let spaces = Spaces::new(facts, &effective.topology, &reports);
     let hardware = facts.inspection.hardware();
     let stripes = Stripes::of(&effective.topology, &facts.ledger_volumes, &facts.ledger);
+    let left = tolerance_left(facts, &stripes, &groups);
+    let survives = survival::of_stripes(&facts.tally, stripes.least_spare);
     let mut status = model::Status {
         metadata: true,
         cluster: facts.view.cluster.to_string(),
@@ -166,7 +172,13 @@ pub(crate) fn build(facts: &Facts, processes: &[model::Process]) -> model::Statu
         ),
         space: Some(spaces.cluster),
         full: spaces.full,
-        tolerance_left: Some(tolerance_left(facts, &stripes, &groups)),
+        tolerance_left: Some(left),
+        survives: Some(survival::with_metadata(
+            survives.unwrap_or_default(),
+            &effective,
+            left.f,
+        )),
+        stranded: spaces.stranded(facts, &effective.topology),
         unreachable_ports: facts.inspection.unreachable.clone(),
         groups,
         meta_devices: meta_devices(facts),
@@ -481,7 +493,7 @@ pub fn group_name(id: u32) -> String {
 
 /// Converts a volume to its API representation.
 pub(crate) fn volume(view: &RootView, volume: &Volume) -> model::Volume {
-    let Survival { missing, .. } = survival(&view.topology, volume);
+    let Survival { missing, .. } = health::survival(&view.topology, volume);
     let member = |drive: &Option<enfilade_placement::DriveId>| {
         drive.map(|drive| model::Member {
             drive: drive.to_string(),

@@ -16,6 +16,7 @@ mod nas;
 pub mod remote;
 pub mod render;
 mod share;
+mod size;
 mod tenant;
 mod tier;
 
@@ -168,6 +169,10 @@ pub enum Command {
     Kms(keyring::KmsCommand),
     /// Shows the memory and open-file budget of a process.
     Memory(memory::MemoryArgs),
+    /// Shows the usable space, tolerance, rebuild times and memory of planned hardware.
+    ///
+    /// It needs no cluster.
+    Size(size::SizeArgs),
 }
 
 /// Runs a command.
@@ -207,6 +212,7 @@ pub fn run(command: Command) -> Running {
             Command::Keyring(command) => keyring::run(&command).await,
             Command::Kms(command) => keyring::run_kms(&command).await,
             Command::Memory(args) => memory::run(&args),
+            Command::Size(args) => size::run(&args),
         }
     })
 }

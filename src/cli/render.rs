@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use comfy_table::{Table, presets};
+use enfilade_admin::model::classes::Stranded;
 use enfilade_admin::model::directory::ProcessVersion;
 use enfilade_admin::model::{
     BucketUsage, Drive, Enclosure, Fault, Group, Scrub, Space, Status, Volume,
@@ -31,11 +32,16 @@ pub(crate) fn status(status: &Status) -> String {
     if !status.metadata {
         return text + &versions(&status.processes);
     }
+    let default = status.classes.iter().find(|class| class.default);
+    let profile = default.map_or(&status.profile, |class| &class.profile);
     line(
         &mut text,
         "cluster",
-        &format!("{}, profile {}", status.cluster, status.profile),
+        &format!("{}, profile {profile}", status.cluster),
     );
+    if let Some(survives) = status.survives {
+        line(&mut text, "may lose", &survives.to_string());
+    }
     line(&mut text, "survives", &survives(status));
     for chain in &status.chains {
         let enclosures: Vec<String> = chain.enclosures.iter().map(u32::to_string).collect();
@@ -138,6 +144,9 @@ fn data(text: &mut String, status: &Status) {
         };
         line(text, "space", &(space + &retained));
     }
+    if let Some(stranded) = &status.stranded {
+        line(text, "stranded", &stranded_line(stranded));
+    }
     if let Some(scrub) = &drives.scrub {
         line(text, "scrub", &scrub_line(scrub));
         let samples = &drives.samples;
@@ -186,6 +195,20 @@ fn data(text: &mut String, status: &Status) {
     if let Some(backups) = &status.backups {
         line(text, "backups", &backups.to_string());
     }
+}
+
+fn stranded_line(stranded: &Stranded) -> String {
+    let ids = Vec::from_iter(stranded.enclosures.iter().map(u32::to_string));
+    let noun = if ids.len() == 1 {
+        "enclosure"
+    } else {
+        "enclosures"
+    };
+    let (bytes, ids) = (ByteSize::bytes(stranded.bytes), ids.join(", "));
+    format!(
+        "{bytes} of free space in {noun} {ids} cannot be written; {}",
+        stranded.remedy
+    )
 }
 
 /// Formats the scrub progress of the drive that is furthest behind.

@@ -42,7 +42,7 @@ pub(super) const GROUPS: [(&str, &[&str]); 8] = [
         ],
     ),
     ("Maintain the metadata", &["meta", "partition"]),
-    ("Tools", &["bench", "memory", "completions", "man"]),
+    ("Tools", &["bench", "memory", "size", "completions", "man"]),
 ];
 
 /// The command line, with its commands in the order and under the headings of [`GROUPS`].

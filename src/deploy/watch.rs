@@ -1,5 +1,8 @@
 //! `enfilade drive watch`: the privileged half of a node. It mounts drives that come back, holds
-//! their reservations, reads their health and switches LEDs. It never touches their data.
+//! their reservations, reads their health, trims them and switches LEDs. It never touches their
+//! data.
+
+mod trim;
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -180,6 +183,7 @@ struct Watched {
     /// The device that was last mounted here, the time of the next attempt, and the last pause.
     retry: ((u64, u64), Duration, Duration),
     commands_at: Duration,
+    trims: trim::Trims,
     /// The last error, which is not logged again.
     error: Option<String>,
 }
@@ -236,7 +240,9 @@ impl Watched {
                 health.with_context(|| format!("cannot read the health log of {path}"))?;
             }
         }
-        Ok(())
+        let mut fstrim = program("fstrim");
+        fstrim.arg("--quiet-unsupported").arg(folder);
+        self.trims.tend(number, now, &mut fstrim)
     }
 
     fn mount(&mut self, folder: &Path, device: (u64, u64), now: Duration) -> Result<()> {

@@ -9,8 +9,8 @@ use enfilade_placement::{PartitionId, Profile};
 use parking_lot::Mutex;
 
 use super::{MetadataService, read};
-use crate::api::class::{CLASS_KIND, ClassCatalog, POOL_KIND};
-use crate::api::document::{DocumentKey, Documents, SPACE_SHORTAGE};
+use crate::api::class::{CLASS_KIND, ClassCatalog, DEFAULT_KIND, POOL_KIND};
+use crate::api::document::{DocumentKey, Documents, SPACE_SHORTAGE, SPACE_WANTED};
 use crate::api::level::Level;
 use crate::api::pools::CATALOG_KINDS;
 use crate::api::root::RootView;
@@ -19,7 +19,13 @@ use crate::client::documents::DocumentCache;
 use crate::root::documents;
 
 /// The kinds of documents that a [`ShortageWatch`] reads.
-const WATCHED_KINDS: &[&str] = &[CLASS_KIND, POOL_KIND, SPACE_SHORTAGE];
+const WATCHED_KINDS: &[&str] = &[
+    CLASS_KIND,
+    DEFAULT_KIND,
+    POOL_KIND,
+    SPACE_SHORTAGE,
+    SPACE_WANTED,
+];
 
 /// How long a class must lack volumes before that counts as a shortage. A new class has none.
 const LACK_MIN: Duration = Duration::from_secs(10);
@@ -56,7 +62,7 @@ impl MetadataService {
         self.0.views.classes.is_spilling.load(Ordering::Relaxed)
     }
 
-    /// Whether a class has run out of volumes (PROTOCOLS 20).
+    /// Whether a class has run out of volumes, or a conversion waits for space (PROTOCOLS 20).
     pub(super) fn has_shortage(&self) -> bool {
         self.0.views.classes.shortage.load(Ordering::Relaxed)
     }
@@ -70,6 +76,10 @@ pub(super) struct ShortageWatch {
     checked: u64,
     /// The time since which a class has lacked volumes.
     lack_began: Option<Duration>,
+    /// The revision of the document [`SPACE_WANTED`] at the last check; 0 without one.
+    wanted: Option<u64>,
+    /// The time until which its last change counts as a shortage.
+    wanted_until: Duration,
 }
 
 impl ShortageWatch {
@@ -78,6 +88,8 @@ impl ShortageWatch {
             remote: DocumentCache::of_kinds(client, WATCHED_KINDS),
             checked: 0,
             lack_began: None,
+            wanted: None,
+            wanted_until: Duration::ZERO,
         }
     }
 
@@ -99,10 +111,19 @@ impl ShortageWatch {
             let mark = DocumentKey::cluster(SPACE_SHORTAGE, "");
             let is_spilling = &service.0.views.classes.is_spilling;
             is_spilling.store(found.get(&mark).is_some(), Ordering::Relaxed);
+            let wanted = found.get(&DocumentKey::cluster(SPACE_WANTED, ""));
+            let wanted = wanted.map_or(0, |document| document.revision);
+            if self
+                .wanted
+                .replace(wanted)
+                .is_some_and(|last| last < wanted)
+            {
+                self.wanted_until = now + LACK_MIN;
+            }
             self.checked = view.revision;
         }
         let lasts = |began: Duration| now.saturating_sub(began) >= LACK_MIN;
-        let is_short = self.lack_began.is_some_and(lasts);
+        let is_short = self.lack_began.is_some_and(lasts) || now < self.wanted_until;
         let shortage = &service.0.views.classes.shortage;
         shortage.store(is_short, Ordering::Relaxed);
     }

@@ -64,7 +64,7 @@ impl<'a> Relocation<'a> {
         len: u64,
     ) -> StoreResult<Self> {
         if let Redundancy::Full(route) = redundancy {
-            task.targets.check(task.store(), route).await?;
+            task.targets.check(task.store(), route, len).await?;
         }
         let paced = PACED_BYTES.min(len);
         task.pace(paced).await;

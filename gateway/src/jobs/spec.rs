@@ -181,6 +181,11 @@ pub enum JobSpec {
         /// Counts objects and bytes, and changes nothing.
         dry_run: bool,
     },
+    /// Moves the versions of all buckets that follow the default class to it. Requires level 4.
+    Widen {
+        /// The name of the default class when the job was submitted.
+        class: String,
+    },
 }
 
 /// The direction of a [`JobSpec::Move`].
@@ -208,6 +213,7 @@ impl JobSpec {
             | Self::Backfill { .. }
             | Self::MoveInline { .. }
             | Self::Reencode { .. }
+            | Self::Widen { .. }
             | Self::Extract { .. }
             | Self::RemoveFields { .. }
             | Self::Rollback { .. }
@@ -312,7 +318,9 @@ impl JobSpec {
             Self::Safeguards => "safeguards",
             Self::Backfill { .. } => "backfill",
             Self::Inline | Self::MoveInline { .. } => "inline",
-            Self::Reencode { .. } | Self::Queue(Queue::Reencoding) => "reencode",
+            Self::Reencode { .. } | Self::Widen { .. } | Self::Queue(Queue::Reencoding) => {
+                "reencode"
+            }
             Self::Extract { .. } | Self::RemoveFields { .. } | Self::Queue(Queue::Extraction) => {
                 "extraction"
             }
@@ -427,6 +435,7 @@ impl JobSpec {
                 condition: Some(condition),
                 ..
             } => format!("{subject} where {}", printable(&condition.expression)),
+            Self::Widen { class } => format!("the buckets of the default class to {class}"),
             Self::Merge { volumes } => format!("{} sparse volumes", volumes.len()),
             _ => subject,
         }

@@ -9,6 +9,7 @@ pub struct PathMetrics {
     pub(crate) written_bytes: IntCounter,
     pub(crate) read_bytes: IntCounter,
     pub(crate) appended_bytes: IntCounter,
+    pub(crate) relocated_bytes: IntCounter,
     pub(crate) thin_bytes: IntCounter,
     pub(crate) extents_ended: IntCounter,
     pub(crate) degraded_stripes: IntCounter,
@@ -39,6 +40,10 @@ impl PathMetrics {
             appended_bytes: counter(
                 "enfilade_gateway_appended_bytes_total",
                 "Fragment bytes, including parity, acknowledged by volume members.",
+            ),
+            relocated_bytes: counter(
+                "enfilade_gateway_relocated_bytes_total",
+                "Fragment bytes, including parity, written by jobs that move or recall data.",
             ),
             thin_bytes: counter(
                 "enfilade_gateway_thin_bytes_total",
@@ -97,10 +102,11 @@ impl PathMetrics {
     /// # Errors
     /// When the registry already has metrics with these names.
     pub fn register(&self, registry: &Registry) -> prometheus::Result<()> {
-        let all: [Box<dyn Collector>; 18] = [
+        let all: [Box<dyn Collector>; 19] = [
             Box::new(self.written_bytes.clone()),
             Box::new(self.read_bytes.clone()),
             Box::new(self.appended_bytes.clone()),
+            Box::new(self.relocated_bytes.clone()),
             Box::new(self.thin_bytes.clone()),
             Box::new(self.extents_ended.clone()),
             Box::new(self.degraded_stripes.clone()),

@@ -207,14 +207,11 @@ impl DataPath {
         volume: Arc<Volume>,
         body: WriteBody,
     ) -> Result<Written, WriteError> {
-        write::put::write_blob(
-            Arc::clone(&self.inner),
-            volume.kind(),
-            body,
-            Some(volume),
-            false,
-        )
-        .await
+        let (inner, kind) = (Arc::clone(&self.inner), volume.kind());
+        let written = write::put::write_blob(inner, kind, body, Some(volume), false).await?;
+        let raw = shape::Shape::of(&written.blob).map(|shape| shape.raw_len(written.blob.len));
+        self.inner.metrics.relocated_bytes.inc_by(raw.unwrap_or(0));
+        Ok(written)
     }
 
     /// Like [`Self::write_as`], but compresses or encrypts the body. The lengths and digests of

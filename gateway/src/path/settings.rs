@@ -136,7 +136,16 @@ impl PathSettings {
         let pays = self.small_spared * profile.k() as u64 / profile.m().max(1) as u64;
         self.small_limit.min(pays).min(u64::from(profile.unit()))
     }
+
+    /// The same for a blob that a job moves, which gets the layout that takes less space.
+    pub(crate) fn moved_limit_of(&self, profile: Profile) -> u64 {
+        let even = FRAGMENT_OVERHEAD * profile.k() as u64 / profile.m().max(1) as u64;
+        self.small_limit_of(profile).min(even)
+    }
 }
+
+/// The bytes that a fragment takes in addition to its own: its header and its index entry.
+pub(crate) const FRAGMENT_OVERHEAD: u64 = 300;
 
 /// Settings of the view of the root state.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -192,12 +192,12 @@ impl Volumes {
         false
     }
 
-    /// Whether spilling is going to free space for a full kind. A full `STANDARD` starts it; other
-    /// kinds can only benefit from spilling that is under way.
+    /// Whether spilling is going to free space for a full kind. A full default class starts it;
+    /// other kinds can only benefit from spilling that is under way.
     pub(crate) fn expects_space(&self, kind: VolumeKind) -> bool {
         let documents = self.view.documents();
-        let is_standard = self.view.root().profile.map(VolumeKind::anywhere) == Some(kind);
-        expects_space(&documents) && (is_standard || spill_revision(&documents).is_some())
+        let is_default = (self.view.catalog()).is_some_and(|it| it.default_class().kind() == kind);
+        expects_space(&documents) && (is_default || spill_revision(&documents).is_some())
     }
 
     /// Whether a volume is still open at the same epoch and has not failed recently.

@@ -1,8 +1,10 @@
 //! Chooses the storage class of a write, and with it the volumes and the compression.
 
 use enfilade_core::api::class::{BucketStorage, Class, Compression, STANDARD};
+use enfilade_core::api::command::KeyOp;
 use enfilade_core::api::document::Documents;
 use enfilade_core::api::extension::{Extensions, StoredClass};
+use enfilade_core::api::record::Place;
 use enfilade_core::api::root::Bucket;
 use enfilade_placement::VolumeKind;
 
@@ -25,11 +27,12 @@ pub(crate) struct Storage {
 }
 
 impl Storage {
-    fn new(class: &Class, chosen: bool, settings: &BucketStorage) -> Self {
+    /// `class` stores the versions that record `name`.
+    fn new(name: &str, class: &Class, chosen: bool, settings: &BucketStorage) -> Self {
         let compresses = |encrypted| settings.compression_in(class, encrypted) != Compression::Off;
         Self {
             class: StoredClass {
-                name: class.name.clone(),
+                name: name.to_owned(),
                 chosen,
             },
             kind: (class.name != STANDARD).then(|| class.kind()),
@@ -87,8 +90,11 @@ pub(crate) fn of_bucket(store: &Store, bucket: &Bucket) -> Storage {
             compresses_encrypted: false,
         };
     };
-    let class = catalog.get(settings.class_name());
-    Storage::new(class.unwrap_or(catalog.standard()), false, &settings)
+    let name = settings.class_name();
+    match catalog.storing(name).filter(|class| !class.removed) {
+        Some(class) => Storage::new(name, class, false, &settings),
+        None => Storage::new(STANDARD, catalog.default_class(), false, &settings),
+    }
 }
 
 /// The class that a version or an upload records, for further bytes that belong to it.
@@ -117,10 +123,10 @@ pub(crate) fn of_rewrite(store: &Store, bucket: &Bucket, extensions: &Extensions
 fn named(store: &Store, bucket: &Bucket, name: &str, chosen: bool) -> Result<Storage, ClassError> {
     let is_tier = || (store.remotes.named(name)).is_some_and(|it| it.kind == RemoteKind::Tier);
     let catalog = store.view.catalog();
-    match catalog.as_ref().and_then(|all| all.get_with_removed(name)) {
+    match catalog.as_ref().and_then(|all| all.storing(name)) {
         Some(class) if !class.removed => {
             let settings = BucketStorage::of(&store.view.documents(), bucket.id);
-            Ok(Storage::new(class, chosen, &settings))
+            Ok(Storage::new(name, class, chosen, &settings))
         }
         _ if is_tier() => Err(ClassError::Tier(name.to_owned())),
         Some(_) => Err(ClassError::Removed(name.to_owned())),
@@ -128,6 +134,26 @@ fn named(store: &Store, bucket: &Bucket, name: &str, chosen: bool) -> Result<Sto
             let shown = name.chars().take(NAME_SHOWN_MAX).collect();
             Err(ClassError::Unknown(shown))
         }
+    }
+}
+
+/// Whether new content that records the default class may have been written before that class
+/// changed. The parts of an upload are not known here.
+pub(crate) fn may_predate_default(store: &Store, op: &KeyOp, extensions: &Extensions) -> bool {
+    let Some(catalog) = store
+        .view
+        .catalog()
+        .filter(|_| extensions.class().is_none())
+    else {
+        return false;
+    };
+    let default = catalog.default_class();
+    match op.base() {
+        KeyOp::Put { object, .. } => match &object.blob.place {
+            Place::Striped { profile, .. } => *profile != default.profile,
+            Place::Inline => false,
+        },
+        _ => default.name != STANDARD,
     }
 }
 

@@ -107,6 +107,11 @@ pub(super) fn messages(
         outbox.add(write.change)?;
         outbox.messages.extend(nas::admit(store, bucket, write)?);
     }
+    if let Change::Created(.., extensions) = write.change
+        && super::class::may_predate_default(store, &write.op, extensions)
+    {
+        outbox.queue(Queue::Reencoding, b"");
+    }
     Ok(outbox.messages)
 }
 

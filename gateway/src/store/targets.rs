@@ -5,20 +5,30 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use enfilade_core::api::document::{DocumentEdit, DocumentKey, SPACE_WANTED};
+use enfilade_core::api::level::Level;
 use enfilade_core::api::record::{Blob, Place};
-use enfilade_core::api::root::RootView;
-use enfilade_placement::choose::is_below_fill_limit;
+use enfilade_core::api::root::{RootCommand, RootView};
+use enfilade_placement::choose::{FILL_LIMIT_PERCENT, is_below_fill_limit};
+use enfilade_placement::tolerance::Tolerance;
 use enfilade_placement::{Volume, VolumeKind, VolumeState};
 use tokio::sync::Mutex;
 
-use super::tolerance::Tolerance;
 use crate::path::types::WriteBody;
 use crate::store::Store;
 
 /// The time for which a task keeps its volumes, or waits after an obstacle.
 const CHOICE_KEPT: Duration = Duration::from_secs(5);
+
+/// In that time, a conversion takes at most this fraction of the room below the fill limit. The old
+/// blobs are freed only later, and clients must not find the drives full meanwhile.
+const ROOM_DIVISOR: u64 = 4;
+
+/// The least time between two requests of a task to free garbage early.
+const WANTED_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The kinds of volumes between which a blob moves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -49,18 +59,64 @@ struct Eligible {
     volumes: Vec<Arc<Volume>>,
     /// The lower tolerance of the two kinds.
     required: Tolerance,
+    /// The object bytes that a conversion may write under this choice, and those that it has.
+    budget: u64,
+    spent: AtomicU64,
 }
 
 type Choice = Result<Arc<Eligible>, Obstacle>;
 
-/// The latest choices of a task, each with the monotonic time at which it expires.
+/// The targets of one task. Times are monotonic.
 #[derive(Default)]
-pub(crate) struct Targets(Mutex<BTreeMap<Route, (Choice, Duration)>>);
+pub(crate) struct Targets {
+    /// The latest choices, each with the time at which it expires.
+    choices: Mutex<BTreeMap<Route, (Choice, Duration)>>,
+    /// When the task last asked for garbage to be freed early.
+    wanted: Mutex<Option<Duration>>,
+}
 
 impl Targets {
-    /// Checks that a volume qualifies, so that a blob is not read in vain.
-    pub(crate) async fn check(&self, store: &Store, route: Route) -> Result<(), Obstacle> {
-        self.eligible(store, route).await.map(drop)
+    /// Waits until a volume qualifies for `len` more bytes, so that a blob is not read in vain.
+    pub(crate) async fn check(
+        &self,
+        store: &Store,
+        route: Route,
+        len: u64,
+    ) -> Result<(), Obstacle> {
+        let is_conversion = route.from.is_some_and(|from| from != route.to);
+        loop {
+            let eligible = self.eligible(store, route).await;
+            let has_room = |it: &Eligible| it.spent.fetch_add(len, Ordering::Relaxed) <= it.budget;
+            match eligible {
+                Ok(eligible) if !is_conversion || has_room(&eligible) => return Ok(()),
+                Ok(_) => self.want_space(store).await,
+                Err(Obstacle::Full) if is_conversion => {
+                    self.want_space(store).await;
+                    return Err(Obstacle::Full);
+                }
+                Err(obstacle) => return Err(obstacle),
+            }
+            store.env.clock.sleep(CHOICE_KEPT).await;
+        }
+    }
+
+    /// Has the blobs that the conversion has released freed early (PROTOCOLS 20). Best effort.
+    async fn want_space(&self, store: &Store) {
+        let (mut wanted, now) = (self.wanted.lock().await, store.env.clock.now());
+        let is_recent = wanted.is_some_and(|last| now < last + WANTED_INTERVAL);
+        if is_recent || Level::new(store.view.root().level) < Level::FOURTH {
+            return;
+        }
+        *wanted = Some(now);
+        let body = store.env.clock.wall_ms().to_string().into_bytes();
+        let command = RootCommand::EditDocuments {
+            edits: vec![DocumentEdit::put(
+                DocumentKey::cluster(SPACE_WANTED, ""),
+                body,
+            )],
+            expected: None,
+        };
+        let _ = store.metadata.root(store.request(), command).await;
     }
 
     /// Writes a body as a blob with all its fragments. An error leaves at most an orphan.
@@ -84,12 +140,12 @@ impl Targets {
             Err(error) => Obstacle::Unavailable(error.to_string()),
         };
         let until = store.env.clock.now() + CHOICE_KEPT;
-        (self.0.lock().await).insert(route, (Err(obstacle.clone()), until));
+        (self.choices.lock().await).insert(route, (Err(obstacle.clone()), until));
         Err(obstacle)
     }
 
     async fn eligible(&self, store: &Store, route: Route) -> Choice {
-        let mut latest = self.0.lock().await;
+        let mut latest = self.choices.lock().await;
         let root = store.view.root();
         let is_valid = |eligible: &Arc<Eligible>| {
             (eligible.volumes.iter()).all(|volume| is_current(&root, volume))
@@ -113,8 +169,10 @@ async fn choose(store: &Store, route: Route) -> Choice {
     let reports = reports.map_err(|error| Obstacle::Unavailable(error.to_string()))?;
     let root = store.view.root();
     let catalog = store.view.catalog().ok_or(Obstacle::Incomplete)?;
-    let mut full = BTreeSet::new();
+    let (mut full, mut rooms) = (BTreeSet::new(), BTreeMap::new());
     for beat in reports.into_iter().map(|report| report.beat) {
+        let limit = beat.capacity / 100 * FILL_LIMIT_PERCENT;
+        rooms.insert(beat.drive, limit.saturating_sub(beat.used));
         if !is_below_fill_limit(beat.used, beat.capacity)
             && catalog.admits(route.to.pool, beat.drive)
         {
@@ -125,7 +183,7 @@ async fn choose(store: &Store, route: Route) -> Choice {
     volumes.retain(|volume| volume.kind() == route.to && is_writable(&root, volume));
     volumes.retain(|volume| volume.present().all(|(_, drive)| !full.contains(&drive)));
     let any_writable = !volumes.is_empty();
-    let of_kind = |kind| Tolerance::of_kind(&root, &catalog, kind);
+    let of_kind = |kind| super::tolerance::of_kind(&root, &catalog, kind);
     let target = of_kind(route.to).unwrap_or_default();
     // The volumes of a pool that has lost its labels keep their spread, so it lowers nothing.
     let source = route.from.and_then(of_kind);
@@ -139,8 +197,15 @@ async fn choose(store: &Store, route: Route) -> Choice {
         });
     }
     volumes.sort_by_cached_key(|_| store.env.random.next_u64());
-    let volumes = volumes.into_iter().cloned().map(Arc::new).collect();
-    Ok(Arc::new(Eligible { volumes, required }))
+    let members = volumes.iter().flat_map(|volume| volume.present());
+    let room = members.filter_map(|(_, drive)| rooms.get(&drive)).min();
+    let room = room.map_or(u64::MAX, |room| room / ROOM_DIVISOR);
+    Ok(Arc::new(Eligible {
+        volumes: volumes.into_iter().cloned().map(Arc::new).collect(),
+        required,
+        budget: room.saturating_mul(route.to.profile.k() as u64),
+        spent: AtomicU64::new(0),
+    }))
 }
 
 fn tolerance(root: &RootView, volume: &Volume) -> Tolerance {

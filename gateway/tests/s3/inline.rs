@@ -150,7 +150,7 @@ async fn encrypted_objects_and_inline_last_parts_move_and_other_parts_stay() {
         let Place::Striped { layout, .. } = after[1].place else {
             panic!("the last part is still inline");
         };
-        assert_eq!(layout, Layout::Shortened);
+        assert_eq!(layout, Layout::Full);
     }
 }
 

@@ -10,7 +10,7 @@ use enfilade_core::api::command::KeyOp;
 use enfilade_core::api::extension::Amendment;
 use enfilade_core::api::heartbeat::{DriveHeartbeat, Heartbeat};
 use enfilade_core::api::key::ObjectKey;
-use enfilade_core::api::record::{Content, ObjectRecord, Place};
+use enfilade_core::api::record::{Content, Layout, ObjectRecord, Place};
 use enfilade_core::api::root::RootCommand;
 use enfilade_core::api::work::JobId;
 use enfilade_core::env::Env;
@@ -460,4 +460,82 @@ async fn a_conversion_waits_while_the_class_is_full() {
         cluster.metadata.heartbeat(beat).await.unwrap();
     };
     blocked(prepare, "90 % full").await;
+}
+
+/// Makes [`WIDE`] the default class, and converts the buckets that follow it.
+async fn widen(cluster: &Cluster) -> JobReport {
+    let class = Class::new(WIDE, PROFILE.parse().unwrap(), PoolId::ANY);
+    cluster.edit(vec![class.make_default()]).await;
+    let spec = JobSpec::Widen { class: class.name };
+    let id = jobs::submit(&*cluster.metadata, &Env::real(), spec).await;
+    cluster.run_jobs();
+    finish(cluster, id.unwrap()).await
+}
+
+#[tokio::test(start_paused = true)]
+async fn widening_converts_the_default_class_and_clients_see_no_difference() {
+    let (cluster, client) = start().await;
+    cluster.add_class("OWN", "2+2", Compression::Off).await;
+    let body = noise(99_000, 1);
+    client.put("/data/old", body.clone()).await.expect(200);
+    client.put("/data/inline", noise(100, 2)).await.expect(200);
+    let chosen = call("PUT", "/data/chosen").header("x-amz-storage-class", "OWN");
+    client.send(chosen.body(body.clone())).await.expect(200);
+    let upload = open_upload(
+        &client,
+        Mode::Plain,
+        "/data/parts",
+        std::slice::from_ref(&body),
+    )
+    .await;
+    let listed = client.get("/data").await.text();
+
+    assert_eq!(widen(&cluster).await.objects, 1);
+    assert_eq!(client.get("/data").await.text(), listed);
+    client.put("/data/new", body.clone()).await.expect(200);
+    upload.complete().await;
+    eventually(async || placement(&cluster, "parts").await == "STANDARD 3+3").await;
+    for key in ["old", "new", "parts"] {
+        assert_eq!(placement(&cluster, key).await, "STANDARD 3+3");
+        let read = client.get(&format!("/data/{key}")).await;
+        assert!(read.body == body && !read.headers.contains_key("x-amz-storage-class"));
+    }
+    assert_eq!(placement(&cluster, "chosen").await, "OWN 2+2");
+}
+
+#[tokio::test(start_paused = true)]
+async fn conversions_and_cold_moves_give_small_blobs_the_layout_that_takes_less_space() {
+    let (cluster, client) = start().await;
+    let layout = async |key| match record(&cluster, key).await.content.in_record().unwrap()[0].place
+    {
+        Place::Striped { layout, .. } => Some(layout),
+        Place::Inline => None,
+    };
+    let sizes = [("tiny", 500), ("inline", 12_000), ("short", 30_000)];
+    for (key, len) in sizes {
+        client
+            .put(&format!("/data/{key}"), noise(len, 1))
+            .await
+            .expect(200);
+    }
+    assert_eq!(layout("short").await, Some(Layout::Shortened));
+    let cold = JobSpec::MoveInline {
+        bucket: None,
+        days: 0,
+        dry_run: false,
+    };
+    assert_eq!(cluster.job(cold.clone()).await.objects, 3);
+    assert_eq!(cluster.job(cold).await.objects, 0);
+    for (key, expected) in [
+        ("tiny", Layout::Shortened),
+        ("inline", Layout::Full),
+        ("short", Layout::Full),
+    ] {
+        assert_eq!(layout(key).await, Some(expected), "{key}");
+    }
+    convert(&cluster, WIDE, false).await;
+    for (key, len) in sizes {
+        assert_eq!(layout(key).await, Some(Layout::Full), "{key}");
+        assert!(client.get(&format!("/data/{key}")).await.body == noise(len, 1));
+    }
 }

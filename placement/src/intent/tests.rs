@@ -20,6 +20,7 @@ fn cluster(enclosures: usize) -> Resources {
             most: 0,
         },
         rates: RATES,
+        rebuilds: None,
     }
 }
 
@@ -54,11 +55,33 @@ fn the_cheapest_profile_that_meets_the_intent_is_chosen() {
         (40, intent(Some(2), None, None), "16+2"),
         (40, intent(Some(2), None, Some(1100)), "20+2"),
         (8, intent(None, None, Some(2000)), "6+2"),
-        (6, intent(None, None, Some(1200)), "5+1"),
+        (6, intent(None, None, Some(1200)), "10+2"),
+        (3, intent(Some(1), None, None), "4+2"),
+        (8, intent(Some(1), None, None), "14+2"),
     ] {
         let chosen = cluster(enclosures).choose(&intent, 2);
         assert_eq!(chosen, Ok(profile(expected)), "{enclosures}: {intent:?}");
     }
+}
+
+/// Like [`cluster`], with this many drives in each enclosure.
+fn with_drives(enclosures: usize, drives: usize) -> Resources {
+    Resources {
+        drives: vec![drives; enclosures],
+        ..cluster(enclosures)
+    }
+}
+
+#[test]
+fn one_enclosure_gets_a_cheap_profile_and_single_parity_is_the_last_resort() {
+    let cheap = intent(None, None, Some(1400));
+    assert_eq!(with_drives(1, 24).choose(&cheap, 2), Ok(profile("16+2")));
+    assert_eq!(with_drives(1, 10).choose(&cheap, 2), Ok(profile("7+2")));
+    assert_eq!(with_drives(1, 5).choose(&cheap, 2), Ok(profile("3+1")));
+    assert_eq!(
+        with_drives(1, 3).choose(&cheap, 2),
+        Err(lacks("3+1", 1, 0, 0))
+    );
 }
 
 #[test]
@@ -114,11 +137,12 @@ fn metadata_replicas_bound_the_protection() {
 
 #[test]
 fn a_wider_profile_is_suggested_only_with_the_same_protection_and_a_saving() {
-    let wider = |enclosures| cluster(enclosures).wider(profile("4+2"));
-    assert_eq!((wider(6), wider(10)), (None, None));
-    assert_eq!(wider(11), Some(profile("8+3")));
-    assert_eq!(wider(40), Some(profile("16+3")));
-    assert_eq!(cluster(40).wider(profile("16+3")), None);
+    let wider = |enclosures| with_drives(enclosures, 24).wider(profile("4+2"));
+    assert_eq!((wider(3), wider(6)), (None, None));
+    for (enclosures, expected) in [(1, "20+3"), (8, "12+4"), (12, "20+4"), (20, "32+4")] {
+        assert_eq!(wider(enclosures), Some(profile(expected)), "{enclosures}");
+    }
+    assert_eq!(cluster(40).wider(profile("32+3")), None);
 }
 
 proptest! {
@@ -129,6 +153,7 @@ proptest! {
         enclosures in 1usize..12, survive in 1u8..=3, nines in 1u8..16, permille in 1200u32..2500,
     ) {
         let intent = intent(Some(survive), Some(nines), Some(permille));
+        let cluster = |enclosures| with_drives(enclosures, 40);
         match cluster(enclosures).choose(&intent, 2) {
             Ok(chosen) => prop_assert_eq!(cluster(enclosures).check(chosen, &intent), Ok(())),
             Err(Unmet::Hardware(missing)) => {

@@ -31,6 +31,7 @@ pub(crate) fn of(sites: &Sites, table: &Table) -> Vec<(usize, Move)> {
             .filter(|d| sites.role(**d) == Role::Lost);
         let lost = lost.count() + sites.damaged(table.ids[volume], table.origins(volume));
         let spare = table.profile_of(volume).m().saturating_sub(lost);
+        let mut repair_turn = None;
         for (member, to) in pairs {
             let reason = reason(sites, table, volume, member, to);
             let turns = &mut turn[to as usize];
@@ -44,8 +45,12 @@ pub(crate) fn of(sites: &Sites, table: &Table) -> Vec<(usize, Move)> {
                 bytes: table.bytes[volume],
                 reason,
             };
-            let spare = if reason == Reason::Repair { spare } else { 0 };
-            moves.push((reason, spare, *turns, (volume, step)));
+            // The rebuilds of a volume stay together, because they share their reads.
+            let (spare, turn) = match reason {
+                Reason::Repair => (spare, *repair_turn.get_or_insert(*turns)),
+                _ => (0, *turns),
+            };
+            moves.push((reason, spare, turn, (volume, step)));
         }
     }
     moves.sort_by_key(|(reason, spare, turn, _)| (*reason, *spare, *turn));

@@ -2,6 +2,7 @@
 
 mod suggestions;
 mod unmet;
+mod widening;
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,6 +12,7 @@ use enfilade_core::api::moves::Subject;
 use enfilade_core::api::root::RootView;
 use enfilade_core::api::space::is_full_for;
 use enfilade_host::plural::counted;
+use enfilade_placement::capacity::Rooms;
 use enfilade_placement::choose::FILL_LIMIT_PERCENT;
 use enfilade_placement::intent::{ClassIntent, MetadataHosts, Resources, Unmet, overhead};
 use enfilade_placement::replicas::{REPLICAS_MAX, tolerates};
@@ -19,7 +21,7 @@ use enfilade_placement::{Drive, DriveState, EnclosureId, EnclosureState, PoolId}
 
 use super::drives::DriveReports;
 use super::space::{self, Spaces};
-use super::{Facts, durability, present_state};
+use super::{Facts, durability, present_state, survival};
 use crate::model;
 use crate::model::classes::{ClassInfo, ClassList, PoolInfo};
 
@@ -119,10 +121,12 @@ impl<'a> ClassReview<'a> {
         let all = durability::present(&self.view.topology)
             .iter()
             .sum::<usize>() as u64;
-        let speed = durability::RepairSpeed::of(&self.view).within(count, all);
+        let speed = durability::rebuild_speed(&self.view).within(count, all);
         let drives = Vec::from_iter(per_enclosure.into_values());
+        let times = speed.times(self.catalog.standard().profile, &drives, full);
         Resources {
-            rates: durability::RepairTimes::new(&self.view, speed, &drives, full).rates(&self.view),
+            rates: durability::rates(&self.view, times),
+            rebuilds: Some((speed, full)),
             drives,
             metadata: self.metadata_hosts(),
         }
@@ -141,14 +145,21 @@ impl<'a> ClassReview<'a> {
         usable.collect()
     }
 
-    /// Whether all enclosures are simulated by one process, which also holds the metadata.
+    /// The drives that are in service and will stay, as if they were empty.
+    fn empty_rooms(&self, pool: PoolId) -> Rooms {
+        let staying = BTreeSet::from_iter(self.drives(PoolId::ANY).iter().map(|drive| drive.id));
+        let room = |drive: &Drive| {
+            (staying.contains(&drive.id)).then(|| space::writable(&self.view, drive))
+        };
+        space::rooms(&self.view.topology, (&self.catalog, pool), room)
+    }
+
     fn is_single_process(&self) -> bool {
-        let mut enclosures = self.view.topology.enclosures.values();
-        enclosures.all(|enclosure| enclosure.meta_address.is_empty())
+        survival::is_single_process(&self.view.topology)
     }
 
     /// A single process is judged as if it had all replicas, so that classes can be tried on it.
-    fn metadata_hosts(&self) -> MetadataHosts {
+    pub(crate) fn metadata_hosts(&self) -> MetadataHosts {
         let drains = &self.view.moves.drains;
         let hosts = self.view.topology.enclosures.values().filter(|enclosure| {
             !enclosure.meta_address.is_empty()
@@ -170,7 +181,7 @@ impl<'a> ClassReview<'a> {
         let mut buckets: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for bucket in self.view.buckets.values() {
             let class = BucketStorage::of(&self.facts.documents, bucket.id).class;
-            let class = class.unwrap_or_else(|| STANDARD.to_owned());
+            let class = class.unwrap_or_else(|| self.catalog.default_class().name.clone());
             buckets.entry(class).or_default().push(bucket.name.clone());
         }
         buckets
@@ -201,10 +212,9 @@ impl<'a> ClassReview<'a> {
             false => format!("no longer meets its intent: {cause}"),
         });
         let writable = unwritable.is_none() && !class.removed;
-        let rooms = drives.iter().map(|drive| self.spaces.room(drive.id));
-        let capacities = drives
-            .iter()
-            .map(|drive| drive.capacity - space::reserve(drive));
+        let room = |drive: &Drive| self.spaces.room(drive.id);
+        let rooms = space::rooms(&self.view.topology, (&self.catalog, class.pool), room);
+        let usable_bytes = self.empty_rooms(class.pool).capacity(profile).usable;
         ClassInfo {
             name: class.name.clone(),
             profile: profile.to_string(),
@@ -216,8 +226,8 @@ impl<'a> ClassReview<'a> {
             nines: (protection.nines * 100.0).floor() / 100.0,
             drives: drives.len(),
             enclosures: resources.drives.len(),
-            usable_bytes: space::object_bytes(capacities.collect(), profile),
-            available_bytes: u64::from(writable) * space::object_bytes(rooms.collect(), profile),
+            usable_bytes,
+            available_bytes: u64::from(writable) * rooms.capacity(profile).usable.min(usable_bytes),
             stored_bytes: self.stored_bytes(class),
             writable,
             meets_intent: unmet.is_none(),
@@ -225,6 +235,7 @@ impl<'a> ClassReview<'a> {
             notes: self.notes(class, &resources),
             buckets: Vec::new(),
             removed: class.removed,
+            default: class.name == self.catalog.default_class().name,
         }
     }
 
@@ -243,6 +254,12 @@ impl<'a> ClassReview<'a> {
     /// The limits on a class's protection that its intent does not cover.
     fn notes(&self, class: &Class, resources: &Resources) -> Vec<String> {
         let (profile, mut notes) = (class.profile, Vec::new());
+        if self.catalog.is_superseded(class) {
+            let default = &self.catalog.default_class().name;
+            notes.push(format!(
+                "new data that names it is stored in the default class, {default}"
+            ));
+        }
         let (enclosures, width) = (resources.drives.len(), profile.width());
         let survived = resources.protection(profile).enclosures;
         let lost = counted(survived, "enclosure", "enclosures");
@@ -300,13 +317,15 @@ impl<'a> ClassReview<'a> {
     /// Adds the classes to a status. A class that cannot take writes makes the cluster unhealthy.
     pub(super) fn report(&self, status: &mut model::Status) {
         let list = self.list();
-        for class in list.classes.iter().filter(|class| !class.removed) {
+        let default = self.catalog.default_class();
+        let takes_writes =
+            |class: &&ClassInfo| !class.removed && (class.default || class.name != STANDARD);
+        for class in list.classes.iter().filter(takes_writes) {
             let problems = class.problems.iter();
             let mut problems = problems.map(|problem| format!("class {} {problem}", class.name));
             let unwritable = (!class.writable).then(|| problems.next()).flatten();
             // Another reason covers the space of the whole cluster.
-            if class.name != STANDARD || class.drives < self.catalog.standard().profile.ack_floor()
-            {
+            if !class.default || class.drives < default.profile.ack_floor() {
                 status.reasons.extend(unwritable);
             }
             if class.name != STANDARD || !self.catalog.standard().intent.is_empty() {

@@ -2,20 +2,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use enfilade_core::api::level::Level;
 use enfilade_core::api::root::RootView;
 use enfilade_host::limits::Limits;
 use enfilade_placement::durability::{self, Hardware, Layout, Rates};
 use enfilade_placement::liveness::{Shortfall, largest_loss};
-use enfilade_placement::plan::Plan;
+use enfilade_placement::rebuild::{LINK_ASSUMED, RebuildSpeed, RebuildTimes};
 use enfilade_placement::replicas::tolerates;
-use enfilade_placement::{DriveId, EnclosureId, Profile, Topology};
+use enfilade_placement::{EnclosureId, Profile, Topology};
 
 use super::tally::Tally;
 use crate::model;
-
-/// The delay from an enclosure or drive failure to the start of its rebuild, in hours: the default
-/// timeout for `out`.
-const WAIT_HOURS: f64 = 1.0 / 6.0;
 
 /// Estimates durability with the rates in `view`. `tally` must have been computed on `topology`.
 pub(crate) fn durability(
@@ -27,8 +24,17 @@ pub(crate) fn durability(
     let drives = present(topology);
     let all: u64 = tally.shards.values().map(|(_, bytes)| bytes).sum();
     let drive_bytes = all / drives.iter().sum::<usize>().max(1) as u64;
-    let times = RepairTimes::new(view, RepairSpeed::of(view), &drives, drive_bytes);
-    let rates = times.rates(view);
+    // The widest code that is in use takes longest.
+    let profiles = tally
+        .kinds
+        .keys()
+        .map(|kind| kind.profile)
+        .chain(view.profile);
+    let Some(widest) = profiles.max_by_key(|profile| profile.k()) else {
+        return model::Durability::default();
+    };
+    let times = rebuild_speed(view).times(widest, &drives, drive_bytes);
+    let rates = rates(view, times);
     let found = tally.layouts.durability(rates);
     let rounded = |nines: f64| (nines * 100.0).round() / 100.0;
     let groups: BTreeSet<_> = view.groups().map(|id| view.replicas_of(id)).collect();
@@ -57,102 +63,32 @@ pub(crate) fn durability(
 }
 
 /// The speed at which the scheduler rebuilds lost shards.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct RepairSpeed {
-    /// The rate of a drive that receives shards, and its limit, in bytes per second.
-    per_drive: u64,
-    ceiling: u64,
-    /// The most drives that receive at once.
-    drives_max: u64,
-    /// The rate of the whole cluster in recent rebuilds.
-    measured: Option<u64>,
-}
-
-impl RepairSpeed {
-    pub(crate) fn of(view: &RootView) -> Self {
-        let limits = Limits::of_process();
-        let ceiling = view.tuning.pace_ceiling.max(limits.node.rebuild_rate.get());
-        Self {
-            per_drive: view.tuning.repair_rate.min(ceiling),
-            ceiling,
-            drives_max: u64::from(limits.meta.keeper.moves_at_once),
-            measured: Some(view.moves.repair_rate).filter(|rate| *rate > 0),
-        }
-    }
-
-    /// The same speed in a pool that has `count` of `all` drives.
-    pub(super) fn within(self, count: u64, all: u64) -> Self {
-        let share = |rate: u64| (rate / all.max(1)).saturating_mul(count);
-        Self {
-            measured: self.measured.map(share),
-            ..self
-        }
-    }
-
-    /// The rate at which this many drives rebuild together.
-    pub(crate) fn on(self, drives: u64) -> u64 {
-        let drives = drives.clamp(1, self.drives_max);
-        match self.measured {
-            Some(rate) => rate.clamp(1, self.ceiling.saturating_mul(drives)),
-            None => self.per_drive.saturating_mul(drives),
-        }
-    }
-
-    /// The seconds that a plan needs for its rebuilds. Its busiest drive ends last.
-    pub(crate) fn seconds(self, plan: &Plan) -> u64 {
-        let mut targets = BTreeMap::<DriveId, u64>::new();
-        for step in plan.moves.iter().filter(|step| step.is_rebuild()) {
-            *targets.entry(step.to).or_default() += step.bytes;
-        }
-        let together = (plan.summary.rebuilt_bytes).div_ceil(self.on(targets.len() as u64));
-        let busiest = targets.into_values().max().unwrap_or(0);
-        together.max(busiest.div_ceil(self.on(1)))
+pub fn rebuild_speed(view: &RootView) -> RebuildSpeed {
+    let limits = Limits::of_process();
+    let ceiling = view.tuning.pace_ceiling.max(limits.node.rebuild_rate.get());
+    RebuildSpeed {
+        per_drive: view.tuning.repair_rate.min(ceiling),
+        ceiling,
+        drives_max: u64::from(limits.meta.keeper.moves_at_once),
+        measured: Some(view.moves.repair_rate).filter(|rate| *rate > 0),
+        link: LINK_ASSUMED,
+        shares_reads: Level::new(view.level) >= Level::FOURTH,
     }
 }
 
-/// The time to rebuild a lost drive and a lost enclosure.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct RepairTimes {
-    /// The rate for a lost drive, in bytes per second.
-    rate: u64,
-    drive_hours: f64,
-    enclosure_hours: f64,
+/// The configured annual failure rates of a drive and of an enclosure.
+pub fn failure_rates(view: &RootView) -> (f64, f64) {
+    let annual = |millionths: u32| f64::from(millionths) / 1e6;
+    (
+        annual(view.tuning.drive_failures),
+        annual(view.tuning.enclosure_losses),
+    )
 }
 
-impl RepairTimes {
-    /// `drives` has the number of drives of each enclosure, which each hold `drive_bytes`.
-    pub(super) fn new(
-        view: &RootView,
-        speed: RepairSpeed,
-        drives: &[usize],
-        drive_bytes: u64,
-    ) -> Self {
-        let all = drives.iter().sum::<usize>() as u64;
-        let largest = drives.iter().copied().max().unwrap_or(1) as u64;
-        // If every enclosure has a member of each volume, a lost shard stays in its enclosure.
-        let width = view.profile.map_or(0, Profile::width);
-        let near = if drives.len() <= width { largest } else { all };
-        let rate = speed.on(near.saturating_sub(1));
-        let hours = |bytes, rate: u64| Rates::repair_hours(bytes, rate as f64, WAIT_HOURS);
-        let others = speed.on(all.saturating_sub(largest));
-        Self {
-            rate,
-            drive_hours: hours(drive_bytes, rate),
-            enclosure_hours: hours(drive_bytes.saturating_mul(largest), others),
-        }
-    }
-
-    /// The configured failure rates, with the mean repair time of the losses that they cause.
-    pub(super) fn rates(self, view: &RootView) -> Rates {
-        let drive_a_year = f64::from(view.tuning.drive_failures) / 1e6;
-        let enclosure_a_year = f64::from(view.tuning.enclosure_losses) / 1e6;
-        let share = enclosure_a_year / (drive_a_year + enclosure_a_year).max(f64::MIN_POSITIVE);
-        Rates {
-            drive_a_year,
-            enclosure_a_year,
-            repair_hours: share * self.enclosure_hours + (1.0 - share) * self.drive_hours,
-        }
-    }
+/// The configured failure rates, with the mean repair time of the losses that they cause.
+pub(super) fn rates(view: &RootView, times: RebuildTimes) -> Rates {
+    let (drives, enclosures) = failure_rates(view);
+    times.rates(drives, enclosures)
 }
 
 /// The number of present drives in each enclosure that has any.

@@ -71,6 +71,17 @@ fn redundancy(gauges: &Gauges, status: &Status) -> prometheus::Result<()> {
             ("unreadable", volumes.unreadable as f64),
         ],
     )?;
+    let survives = status.survives.unwrap_or_default();
+    gauges.by(
+        "enfilade_admin_tolerated_losses",
+        "Further drives, enclosures or cut chains that every object survives",
+        "domain",
+        [
+            ("drive", survives.drives as f64),
+            ("enclosure", survives.enclosures as f64),
+            ("chain", f64::from(u8::from(survives.chain_cut))),
+        ],
+    )?;
     gauges.one(
         "enfilade_admin_weakened_volumes",
         "Volumes with more members in one failure domain than the topology requires",
@@ -113,14 +124,16 @@ fn drives(gauges: &Gauges, status: &Status) -> prometheus::Result<()> {
         states.map(|(state, count)| (state.as_str(), *count as f64)),
     )?;
     let space = status.space.unwrap_or_default();
+    let stranded = status.stranded.as_ref().map_or(0, |one| one.bytes);
     gauges.by(
         "enfilade_admin_space_bytes",
-        "Used, free, usable, reclaimable and retained space of the cluster",
+        "Used, free, usable, stranded, reclaimable and retained space of the cluster",
         "kind",
         [
             ("used", space.used as f64),
             ("free", space.free as f64),
             ("usable", space.usable as f64),
+            ("stranded", stranded as f64),
             ("reclaimable", space.reclaimable as f64),
             ("retained", space.retained as f64),
         ],

@@ -2,26 +2,35 @@
 
 use std::collections::BTreeMap;
 
+use enfilade_core::api::class::ClassCatalog;
 use enfilade_core::api::level::Level;
-use enfilade_core::api::space::is_full;
+use enfilade_core::api::root::RootView;
+use enfilade_core::api::space::is_full_for;
+use enfilade_placement::capacity::{Capacity, Rooms, writable_bytes};
 use enfilade_placement::units::ByteSize;
-use enfilade_placement::{Drive, DriveId, DriveState, EnclosureState, Profile, Topology};
+use enfilade_placement::{Drive, DriveId, DriveState, EnclosureState, PoolId, Topology};
 
 use crate::model::Space;
+use crate::model::classes::Stranded;
 use crate::model::recovery::Recovery;
 use crate::status::Facts;
 use crate::status::drives::DriveReports;
 
-/// The share of each drive that is kept free for compaction and deletes, in percent.
-const RESERVE_PERCENT: u64 = 5;
+/// Stranded space is reported from this fraction of the capacity on.
+const STRANDED_DIVISOR: u64 = 20;
 
 /// The space of each drive and of the cluster.
 pub(crate) struct Spaces {
     drives: BTreeMap<DriveId, Space>,
     /// The raw bytes that each drive can still take.
     rooms: BTreeMap<DriveId, u64>,
-    /// The sum over all drives, with `usable` limited to what whole stripes can fill.
+    /// The bytes by which drives exceed the limit of writes.
+    excess: BTreeMap<DriveId, u64>,
+    /// The sum over all drives, with `usable` limited to what volumes of the default class can
+    /// fill.
     pub(crate) cluster: Space,
+    /// The result of filling the drives with that class.
+    pub(crate) capacity: Capacity,
     /// Whether writes are refused for lack of space.
     pub(crate) full: bool,
 }
@@ -59,28 +68,37 @@ impl Spaces {
             let drive = topology.drives.get(id);
             drive.filter(|drive| drive.state != DriveState::Returned && !leaving.contains(id))
         };
+        let reserve = |drive: &Drive| drive.capacity - writable(&facts.view, drive);
+        let mut excess = BTreeMap::new();
         for (id, space) in &mut drives {
+            excess.extend(stays(id).map(|drive| (*id, reserve(drive).saturating_sub(space.free))));
             let drive = stays(id).filter(|drive| drive.state != DriveState::Full);
             space.usable = drive.map_or(0, |drive| space.free.saturating_sub(reserve(drive)));
         }
         for (available, sharers) in file_systems.into_values() {
             divide(&mut drives, &sharers, available);
         }
-        let full = is_full(&facts.view, &facts.reports);
-        let profile = facts.view.profile.filter(|_| !full);
+        let (catalog, full) = (facts.catalog(), is_full(facts, &facts.view));
+        let profile = catalog.as_ref().map(|it| it.default_class().profile);
+        let profile = profile.filter(|_| !full);
         let staying = drives.iter().filter(|(id, _)| stays(id).is_some());
         let rooms: BTreeMap<_, _> = staying.map(|(id, one)| (*id, one.usable)).collect();
         for space in drives.values_mut() {
             space.usable = profile.map_or(0, |p| space.usable / p.width() as u64 * p.k() as u64);
         }
-        let mut cluster: Space = drives.values().copied().sum();
-        cluster.usable = profile.map_or(0, |profile| {
-            object_bytes(rooms.values().copied().collect(), profile)
-        });
+        let room = |drive: &Drive| rooms.get(&drive.id).copied();
+        let capacity = catalog.map(|catalog| default_capacity(topology, &catalog, room));
+        let capacity = capacity.unwrap_or_default();
+        let cluster = Space {
+            usable: if full { 0 } else { capacity.usable },
+            ..drives.values().copied().sum()
+        };
         Self {
             drives,
             rooms,
+            excess,
             cluster,
+            capacity,
             full,
         }
     }
@@ -90,22 +108,83 @@ impl Spaces {
         self.drives.get(&drive).copied().unwrap_or_default()
     }
 
-    /// The raw bytes that a drive can still take.
-    pub(super) fn room(&self, drive: DriveId) -> u64 {
-        self.rooms.get(&drive).copied().unwrap_or(0)
+    /// The raw bytes that a drive can still take; `None` if it is absent or will not stay.
+    pub(super) fn room(&self, drive: DriveId) -> Option<u64> {
+        self.rooms.get(&drive).copied()
+    }
+
+    /// The room of a drive after `arriving` bytes have moved to it, and `leaving` ones away.
+    pub(crate) fn room_after(&self, drive: DriveId, arriving: u64, leaving: u64) -> Option<u64> {
+        let taken = arriving.saturating_add(*self.excess.get(&drive)?);
+        Some(
+            self.room(drive)?
+                .saturating_add(leaving)
+                .saturating_sub(taken),
+        )
+    }
+
+    /// The stranded space with its remedy, if there is much.
+    pub(super) fn stranded(&self, facts: &Facts, topology: &Topology) -> Option<Stranded> {
+        let is_much = |bytes: u64, here: &dyn Fn(&Drive) -> bool| {
+            let drives = topology.drives.values();
+            let drives = drives.filter(|drive| self.rooms.contains_key(&drive.id) && here(drive));
+            bytes > drives.map(|drive| drive.capacity / STRANDED_DIVISOR).sum()
+        };
+        let bytes = self.capacity.stranded.values().sum();
+        if !is_much(bytes, &|_| true) {
+            return None;
+        }
+        let mut enclosures = self.capacity.stranded.clone();
+        enclosures.retain(|id, bytes| is_much(*bytes, &|drive| drive.enclosure == *id));
+        let empty = |drive: &Drive| self.room(drive.id).map(|_| writable(&facts.view, drive));
+        let lasting = default_capacity(topology, &facts.catalog()?, empty).stranded;
+        let remedy = match lasting.into_values().sum::<u64>() > bytes / 2 {
+            true => {
+                "each volume needs space in other enclosures too: add drives to the smaller \
+                 enclosures, or add an enclosure, and compare with `enfilade plan add`"
+            }
+            false => {
+                "other drives are fuller or absent: it becomes usable once they are back and \
+                 the data is rebalanced; see `enfilade rebalance status`"
+            }
+        };
+        Some(Stranded {
+            bytes,
+            enclosures: enclosures.keys().map(|id| id.get()).collect(),
+            remedy: remedy.to_owned(),
+        })
     }
 }
 
-/// The bytes of a drive that objects cannot use.
-pub(super) const fn reserve(drive: &Drive) -> u64 {
-    drive.capacity / 100 * RESERVE_PERCENT
+/// The bytes of an empty drive that clients can fill.
+pub(crate) fn writable(view: &RootView, drive: &Drive) -> u64 {
+    writable_bytes(drive.capacity, view.volume_target)
 }
 
-/// The object bytes that fit on drives with `rooms` raw bytes free. A full drive does not
-/// make stripes narrower (PROTOCOLS 15).
-pub(super) fn object_bytes(rooms: Vec<u64>, profile: Profile) -> u64 {
-    let width = rooms.len().clamp(profile.ack_floor(), profile.width());
-    stripe_height(rooms, width).saturating_mul(profile.k() as u64)
+/// The drives that have a `room`, as the volumes of a pool find them.
+pub(super) fn rooms(
+    topology: &Topology,
+    (catalog, pool): (&ClassCatalog, PoolId),
+    room: impl Fn(&Drive) -> Option<u64>,
+) -> Rooms {
+    Rooms::new(topology, room, |drive| catalog.admits(pool, drive))
+}
+
+/// Fills the drives that have a `room` with the default class.
+pub(crate) fn default_capacity(
+    topology: &Topology,
+    catalog: &ClassCatalog,
+    room: impl Fn(&Drive) -> Option<u64>,
+) -> Capacity {
+    let class = catalog.default_class();
+    rooms(topology, (catalog, class.pool), room).capacity(class.profile)
+}
+
+/// Whether the default class is full in a state of the cluster.
+fn is_full(facts: &Facts, view: &RootView) -> bool {
+    let is_full =
+        |it: ClassCatalog| is_full_for(view, &it, it.default_class().kind(), &facts.reports);
+    facts.catalog().is_some_and(is_full)
 }
 
 /// Scales the free space of the drives on one file system so that their sum fits into it.
@@ -123,21 +202,6 @@ fn divide(drives: &mut BTreeMap<DriveId, Space>, sharers: &[DriveId], available:
             (space.free, space.usable) = (scale(space.free), scale(space.usable));
         }
     }
-}
-
-/// The bytes that each member of a stripe can take when every stripe needs `width` different
-/// drives with `rooms` bytes free. A drive much larger than the others cannot be filled.
-fn stripe_height(mut rooms: Vec<u64>, mut width: usize) -> u64 {
-    rooms.sort_unstable();
-    let mut sum = rooms.iter().copied().fold(0, u64::saturating_add);
-    while let Some(largest) = rooms.pop() {
-        let height = sum / width.max(1) as u64;
-        if largest <= height {
-            return height;
-        }
-        (sum, width) = (sum - largest, width - 1);
-    }
-    0
 }
 
 /// Describes the data that a restore keeps from being freed, and the next step.
@@ -165,7 +229,7 @@ pub(crate) fn full_while_down_reason(facts: &Facts) -> Option<String> {
             down.push(enclosure.id.to_string());
         }
     }
-    (!down.is_empty() && !is_full(&view, &facts.reports)).then(|| {
+    (!down.is_empty() && !is_full(facts, &view)).then(|| {
         format!(
             "the cluster is full and refuses writes: deletes free no space in an enclosure that \
              is down; start enclosure {}, or accept less protection for new data with \
@@ -256,21 +320,5 @@ mod tests {
             assert!(text.contains(step), "{text}");
             assert!(!text.contains("within a minute"), "{text}");
         }
-    }
-
-    #[test]
-    fn a_drive_takes_one_member_of_each_stripe_at_most() {
-        assert_eq!(stripe_height(vec![100; 6], 6), 100);
-        assert_eq!(stripe_height(vec![100; 12], 6), 200);
-        assert_eq!(stripe_height(vec![10, 10, 10, 10, 10, 1000], 6), 10);
-        assert_eq!(stripe_height(vec![0, 0, 50, 50, 50, 50], 5), 0);
-        assert_eq!(stripe_height(vec![50, 50], 5), 0);
-    }
-
-    #[test]
-    fn a_full_drive_limits_the_usable_space_and_a_lost_one_does_not() {
-        let profile = Profile::new(4, 2).unwrap();
-        assert_eq!(object_bytes(vec![0, 50, 50, 50, 50, 50], profile), 0);
-        assert_eq!(object_bytes(vec![50; 5], profile), 200);
     }
 }

@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 
 use enfilade_placement::durability::{Hardware, Layouts};
 use enfilade_placement::health::{Health, health, survival};
-use enfilade_placement::intent::enclosures_survived;
 use enfilade_placement::plan::Exposure;
+use enfilade_placement::spread::spread;
+use enfilade_placement::tolerance::Tolerance;
 use enfilade_placement::{DriveId, PoolId, Topology, Volume, VolumeKind, VolumeState};
 
 /// Totals over volumes, evaluated against one topology.
@@ -20,6 +21,10 @@ pub(crate) struct Tally {
     pub(crate) violations: usize,
     /// The number of members that the worst volume can still lose; `None` without volumes.
     pub(crate) least_spare: Option<usize>,
+    /// The further losses that every volume survives; `None` without volumes.
+    pub(crate) tolerance: Option<Tolerance>,
+    /// The most members that any volume has in one enclosure.
+    pub(crate) most_in_enclosure: usize,
     /// Bytes of shards that are missing.
     pub(crate) missing_bytes: u64,
     /// The missing shards of volumes that are unreadable.
@@ -47,7 +52,7 @@ pub(crate) struct KindTally {
 }
 
 impl KindTally {
-    fn add(&mut self, topology: &Topology, volume: &Volume, spare: usize) {
+    fn add(&mut self, topology: &Topology, volume: &Volume, left: Tolerance) {
         let bytes = volume.bytes.saturating_mul(volume.profile.k() as u64);
         self.bytes = self.bytes.saturating_add(bytes);
         if volume.id.pool() != PoolId::ANY {
@@ -59,13 +64,8 @@ impl KindTally {
             let exposure = Exposure::of(topology, volume);
             *self.exposures.entry(exposure).or_default() += 1;
         }
-        if bytes > 0 && (volume.violation || spare < volume.profile.m()) {
-            let mut members = BTreeMap::<_, usize>::new();
-            for (_, drive) in volume.present().filter(|one| topology.is_present(one.1)) {
-                let enclosure = topology.enclosure_of(drive).map(|one| one.id);
-                *members.entry(enclosure).or_default() += 1;
-            }
-            let survived = enclosures_survived(spare, members.into_values());
+        if bytes > 0 && (volume.violation || left.drives < volume.profile.m()) {
+            let survived = left.enclosures;
             self.least_survived = Some(self.least_survived.map_or(survived, |n| n.min(survived)));
         }
     }
@@ -111,8 +111,15 @@ impl Tally {
             *shards += 1;
             *bytes = bytes.saturating_add(volume.bytes);
         }
+        let mut present = volume.members.clone();
+        present.retain(|member| member.is_some_and(|drive| topology.is_present(drive)));
+        let left = Tolerance::of(topology, volume.profile, &present);
+        self.tolerance = Some(self.tolerance.map_or(left, |least| least.common(left)));
+        self.most_in_enclosure = self
+            .most_in_enclosure
+            .max(spread(topology, &present).enclosure);
         let kind = self.kinds.entry(volume.kind()).or_default();
-        kind.add(topology, volume, spare);
+        kind.add(topology, volume, left);
         self.layouts.add_on(topology, hardware, volume);
     }
 

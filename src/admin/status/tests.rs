@@ -40,7 +40,7 @@ fn drive(id: u32) -> Drive {
     }
 }
 
-fn group_status(group: u32, replica: u32) -> GroupStatus {
+pub(super) fn group_status(group: u32, replica: u32) -> GroupStatus {
     GroupStatus {
         group: PartitionId::new(group),
         replica: EnclosureId::new(replica),

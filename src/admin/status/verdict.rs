@@ -253,6 +253,7 @@ fn tight_devices(status: &model::Status) -> impl Iterator<Item = String> {
 fn durability_warnings(status: &model::Status, facts: &Facts) -> Vec<String> {
     let mut warnings = Vec::new();
     let m = facts.view.profile.map_or(0, Profile::m);
+    let data = facts.tally.tolerance.map_or(m, |all| all.enclosures);
     let f = status.tolerance.f;
     let single = status.groups.iter().find(|group| group.voters.len() == 1);
     if let Some(id) = single
@@ -264,12 +265,12 @@ fn durability_warnings(status: &model::Status, facts: &Facts) -> Vec<String> {
              run {} metadata replicas on separate machines (`up` replicates only with --processes)",
             2 * m + 1
         ));
-    } else if f < m {
+    } else if f < data {
         warnings.push(format!(
-            "metadata tolerates the loss of {}, but data tolerates {m}: run {} metadata replicas \
-             on separate machines to protect both equally",
+            "metadata tolerates the loss of {}, but data tolerates {data}: run {} metadata \
+             replicas on separate machines to protect both equally",
             counted(f, "enclosure", "enclosures"),
-            2 * m + 1
+            2 * data + 1
         ));
     }
     let durability = &status.durability;
@@ -334,7 +335,7 @@ pub(super) fn warnings(
             ));
         }
     }
-    warnings.extend(super::weakened::warnings(&status.volumes));
+    warnings.extend(super::weakened::warnings(&status.volumes, facts));
     if let Some(short) = durability::shortfall(&facts.view.topology, &facts.tally) {
         let (id, bytes) = (short.enclosure, ByteSize::bytes(short.bytes));
         warnings.push(format!(

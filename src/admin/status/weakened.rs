@@ -29,11 +29,15 @@ pub(super) fn count(facts: &Facts) -> usize {
     weakened
 }
 
-/// The warnings about the spread of volumes.
-pub(super) fn warnings(volumes: &Volumes) -> Vec<String> {
+/// The warnings about the spread of volumes. A widened class shares enclosures by design.
+pub(super) fn warnings(volumes: &Volumes, facts: &Facts) -> Vec<String> {
     let mut warnings = Vec::new();
-    if volumes.violations > 0 {
-        let subject = counted(volumes.violations, "volume spans", "volumes span");
+    let catalog = facts.catalog().filter(|it| it.is_superseded(it.standard()));
+    let widened = catalog.and_then(|it| facts.tally.kinds.get(&it.default_class().kind()));
+    let intended = widened.map_or(0, |tally| tally.exposures.values().sum());
+    let violations = volumes.violations.saturating_sub(intended);
+    if violations > 0 {
+        let subject = counted(violations, "volume spans", "volumes span");
         warnings.push(format!(
             "{subject} fewer failure domains than the profile requires"
         ));

@@ -1,5 +1,7 @@
 //! `enfilade class`: manages storage classes.
 
+mod widen;
+
 use anyhow::Result;
 use clap::{ArgGroup, Args, Subcommand};
 use enfilade_admin::model::classes::{
@@ -28,6 +30,10 @@ pub enum ClassCommand {
     Set(SetArgs),
     /// Removes a class that no bucket or rule names. The objects in it stay readable.
     Remove(NameArgs),
+    /// Replaces the default class by one with a cheaper code, and converts its buckets online.
+    ///
+    /// New buckets get it too. Clients keep seeing the storage class STANDARD.
+    Widen(widen::WidenArgs),
 }
 
 /// The flags that state an intent.
@@ -110,6 +116,7 @@ pub(crate) async fn run(command: &ClassCommand) -> Result<()> {
         ClassCommand::Show(args) => show(&args.admin, &item("classes", &args.name), details).await,
         ClassCommand::Set(args) => set(args).await,
         ClassCommand::Remove(args) => remove(args).await,
+        ClassCommand::Widen(args) => widen::run(args).await,
     }
 }
 
@@ -192,17 +199,26 @@ pub(crate) fn format_classes(classes: &[ClassInfo]) -> String {
             state(class).to_owned(),
         ]
     }));
-    table(&rows)
+    let default = classes.iter().skip(1).find(|class| class.default);
+    let note = |class: &ClassInfo| {
+        format!(
+            "{} is the default class; clients see it as STANDARD\n",
+            class.name
+        )
+    };
+    table(&rows) + &default.map(note).unwrap_or_default()
 }
 
 /// The suggestions in `class list` and `status`, each after an empty line.
 pub(crate) fn format_suggestions(suggestions: &[ClassSuggestion]) -> String {
     let format = |one: &ClassSuggestion| {
         format!(
-            "\nsuggestion: profile {} would store the data of class {} in up to {} less space, \
-             with at least the same protection:\n  {}\n",
+            "\nsuggestion: profile {} would raise the usable space of class {} from {} to {}, and \
+             free about {}, with at least the same tolerance:\n  {}\n",
             one.profile,
             one.class,
+            size(one.usable_bytes_before),
+            size(one.usable_bytes_after),
             size(one.saved_bytes),
             one.commands.join("\n  ")
         )

@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use super::drive::resolve;
 use anyhow::Result;
 use clap::{Args, Subcommand};
-use enfilade_admin::model::{MoveRequest, MoveResponse, Plan};
+use enfilade_admin::model::{MoveRequest, MoveResponse, Plan, PlanSide};
 use enfilade_admin::status::durability;
 use enfilade_host::plural::counted;
 use enfilade_placement::units::ByteSize;
@@ -120,7 +120,10 @@ pub(crate) fn format_plan(plan: &Plan) -> String {
     let mut line = |name: &str, value: String| {
         let _ = writeln!(text, "{name:<22} {value}");
     };
-    let bytes = |bytes: u64| ByteSize::bytes(bytes).to_string();
+    let (before, after) = (&plan.before, &plan.after);
+    for (name, value) in outcome(before, after) {
+        line(name, value);
+    }
     line("moves", plan.moves.to_string());
     let (total, rebuilt) = (bytes(plan.bytes), bytes(plan.rebuilt_bytes));
     line("bytes", format!("{total} ({rebuilt} rebuilt)"));
@@ -133,7 +136,7 @@ pub(crate) fn format_plan(plan: &Plan) -> String {
             }),
     );
     line("volumes to seal", plan.seals.to_string());
-    let sides = |name: &str, of: fn(&enfilade_admin::model::PlanSide) -> usize| {
+    let sides = |name: &str, of: fn(&PlanSide) -> usize| {
         (
             name.to_owned(),
             format!("{} before, {} after", of(&plan.before), of(&plan.after)),
@@ -159,31 +162,58 @@ pub(crate) fn format_plan(plan: &Plan) -> String {
     );
     line(
         "durability before",
-        durability::describe(&plan.before.durability),
+        durability::describe(&before.durability),
     );
-    line(
-        "durability after",
-        durability::describe(&plan.after.durability),
-    );
-    for limit in &plan.after.durability.limited_by {
+    line("durability after", durability::describe(&after.durability));
+    for limit in &after.durability.limited_by {
         line("durability limited by", limit.clone());
     }
-    for refusal in &plan.refusals {
-        line("WOULD BE REFUSED", refusal.clone());
-    }
-    if plan.unplaced > 0 {
-        line("NO TARGET DRIVE", counted(plan.unplaced, "shard", "shards"));
-    }
-    if plan.overflow_bytes > 0 {
-        line("OVER CAPACITY", bytes(plan.overflow_bytes));
-    }
-    if let Some(cause) = &plan.unplaced_cause {
-        line("cause", cause.clone());
-    }
-    if plan.unreadable > 0 {
-        line("UNREADABLE", counted(plan.unreadable, "volume", "volumes"));
+    for (name, value) in objections(plan) {
+        line(name, value);
     }
     text
+}
+
+fn bytes(bytes: u64) -> String {
+    ByteSize::bytes(bytes).to_string()
+}
+
+/// The lines on usable space and tolerance.
+fn outcome(before: &PlanSide, after: &PlanSide) -> Vec<(&'static str, String)> {
+    let usable = format!(
+        "{} before, {} after",
+        bytes(before.usable),
+        bytes(after.usable)
+    );
+    let mut lines = vec![("usable space", usable)];
+    if after.stranded > after.usable / 20 {
+        lines.push((
+            "stranded after",
+            format!("{} of free raw space", bytes(after.stranded)),
+        ));
+    }
+    if let Some((before, after)) = before.survives.zip(after.survives) {
+        lines.push(("may lose before", before.to_string()));
+        lines.push(("may lose after", after.to_string()));
+    }
+    lines
+}
+
+/// The lines on what speaks against a plan.
+fn objections(plan: &Plan) -> Vec<(&'static str, String)> {
+    let refusals = plan.refusals.iter().cloned();
+    let mut lines = Vec::from_iter(refusals.map(|refusal| ("WOULD BE REFUSED", refusal)));
+    if plan.unplaced > 0 {
+        lines.push(("NO TARGET DRIVE", counted(plan.unplaced, "shard", "shards")));
+    }
+    if plan.overflow_bytes > 0 {
+        lines.push(("OVER CAPACITY", bytes(plan.overflow_bytes)));
+    }
+    lines.extend(plan.unplaced_cause.clone().map(|cause| ("cause", cause)));
+    if plan.unreadable > 0 {
+        lines.push(("UNREADABLE", counted(plan.unreadable, "volume", "volumes")));
+    }
+    lines
 }
 
 #[cfg(test)]

@@ -174,7 +174,7 @@ pub(super) const SETTINGS: &[Setting] = &[
         name: "compact_waste",
         unit: Unit::Percent,
         bounds: (1, 90),
-        note: "share of dead log bytes that triggers compaction; higher trades space for I/O",
+        note: "idle logs keep up to twice this share of waste; higher trades space for I/O",
         field: |limits| &mut limits.node.compact_waste_percent,
     },
     Setting {

@@ -21,6 +21,9 @@ pub const STANDARD: &str = "STANDARD";
 /// The kind of a class's document. The document has the class's name.
 pub const CLASS_KIND: &str = "class";
 
+/// The kind of the cluster document that names the default class. Requires level 4.
+pub const DEFAULT_KIND: &str = "default-class";
+
 /// The kind of a pool's document. The document's name is the label.
 pub const POOL_KIND: &str = "pool";
 
@@ -99,6 +102,11 @@ impl Class {
         }
     }
 
+    /// The edit that makes it the [default class](ClassCatalog::default_class).
+    pub fn make_default(&self) -> DocumentEdit {
+        DocumentEdit::put(DocumentKey::cluster(DEFAULT_KIND, ""), encode(&self.name))
+    }
+
     /// The edit that stores the class.
     pub fn put(&self) -> DocumentEdit {
         DocumentEdit::put(DocumentKey::cluster(CLASS_KIND, &self.name), encode(self))
@@ -126,7 +134,7 @@ impl Pool {
 /// The storage settings of a bucket.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct BucketStorage {
-    /// The class of writes that name none. `None` is [`STANDARD`].
+    /// The class of writes that name none. `None` is the default class.
     pub class: Option<String>,
     /// Overrides the compression of every class.
     pub compression: Option<Compression>,
@@ -152,7 +160,7 @@ impl BucketStorage {
         }
     }
 
-    /// The name of the bucket's class.
+    /// The name that the bucket's versions record: [`STANDARD`] if it follows the default class.
     pub fn class_name(&self) -> &str {
         self.class.as_deref().unwrap_or(STANDARD)
     }
@@ -173,6 +181,8 @@ pub struct ClassCatalog {
     /// All other classes by name, including removed ones.
     added: BTreeMap<String, Class>,
     pools: BTreeMap<PoolId, Pool>,
+    /// The name of the default class, if one was set.
+    default: Option<String>,
 }
 
 impl ClassCatalog {
@@ -182,7 +192,10 @@ impl ClassCatalog {
         let bodies = |kind| documents.of_kind(kind).map(|(_, document)| &document.body);
         let classes = bodies(CLASS_KIND).filter_map(|body| decode::<Class>(body).ok());
         let pools = bodies(POOL_KIND).filter_map(|body| decode::<Pool>(body).ok());
-        Self::from_parts(profile, classes, pools)
+        Self {
+            default: bodies(DEFAULT_KIND).find_map(|body| decode(body).ok()),
+            ..Self::from_parts(profile, classes, pools)
+        }
     }
 
     /// Builds a catalog from parsed documents.
@@ -198,7 +211,37 @@ impl ClassCatalog {
             standard: standard.unwrap_or_else(|| Class::new(STANDARD, profile, PoolId::ANY)),
             added,
             pools: pools.into_iter().map(|pool| (pool.id, pool)).collect(),
+            default: None,
         }
+    }
+
+    /// The same classes with other pools.
+    #[must_use]
+    pub fn with_pools(&self, pools: BTreeMap<PoolId, Pool>) -> Self {
+        Self {
+            pools,
+            ..self.clone()
+        }
+    }
+
+    /// The class of the buckets that name none. Their versions record the name [`STANDARD`],
+    /// whichever class that is, so that clients see no difference when it changes.
+    pub fn default_class(&self) -> &Class {
+        let named = self.default.as_deref().and_then(|name| self.get(name));
+        named.unwrap_or(&self.standard)
+    }
+
+    /// The class, possibly removed, that stores the new bytes of versions that record `name`.
+    pub fn storing(&self, name: &str) -> Option<&Class> {
+        match name {
+            STANDARD => Some(self.default_class()),
+            _ => self.added.get(name),
+        }
+    }
+
+    /// Whether a class takes no writes because another has replaced it as the default.
+    pub fn is_superseded(&self, class: &Class) -> bool {
+        class.name == STANDARD && self.default_class().name != STANDARD
     }
 
     /// The built-in class.

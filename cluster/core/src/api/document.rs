@@ -22,6 +22,10 @@ pub const NAS_ATTACHMENT: &str = "nas-attachment";
 /// short grace period (PROTOCOLS 20).
 pub const SPACE_SHORTAGE: &str = "space-shortage";
 
+/// The kind of the cluster document that a conversion rewrites while it waits for the space that it
+/// has released. Each change shortens the grace of garbage (PROTOCOLS 20). Requires level 4.
+pub const SPACE_WANTED: &str = "space-wanted";
+
 /// Maximum size of a body, in bytes.
 pub const BODY_MAX: usize = 256 << 10;
 

@@ -6,15 +6,16 @@ use std::collections::BTreeSet;
 use enfilade_placement::plan::pools::Labels;
 use enfilade_placement::{PoolId, Topology, VolumeKind};
 
-use super::class::{CLASS_KIND, Class, ClassCatalog, POOL_KIND, Pool};
+use super::class::{CLASS_KIND, Class, ClassCatalog, DEFAULT_KIND, POOL_KIND, Pool};
 
 /// The kinds of documents from which a [`ClassCatalog`] is built.
-pub const CATALOG_KINDS: &[&str] = &[CLASS_KIND, POOL_KIND];
+pub const CATALOG_KINDS: &[&str] = &[CLASS_KIND, DEFAULT_KIND, POOL_KIND];
 
 impl ClassCatalog {
     /// The kinds of volumes that are kept open (PROTOCOLS 14).
     pub fn kinds(&self) -> BTreeSet<VolumeKind> {
-        self.classes().map(Class::kind).collect()
+        let in_use = self.classes().filter(|class| !self.is_superseded(class));
+        in_use.map(Class::kind).collect()
     }
 
     /// The pool of each labelled drive.

@@ -1,16 +1,17 @@
 //! Whether the cluster, or one of its storage classes, has space for new data (PROTOCOLS 15).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use enfilade_placement::choose::{Fill, choose, complete, is_below_fill_limit};
-use enfilade_placement::intent::enclosures_survived;
-use enfilade_placement::spread::{spread, wanted};
+#[doc(hidden)]
+pub use enfilade_placement::tolerance::Protection;
 use enfilade_placement::{
-    Drive, DriveId, DriveState, EnclosureState, Profile, Topology, Volume, VolumeKind, VolumeState,
+    Drive, DriveId, DriveState, EnclosureState, Topology, Volume, VolumeKind, VolumeState,
 };
 
 use super::class::ClassCatalog;
 use super::heartbeat::DriveReport;
+use super::level::Level;
 use super::root::RootView;
 
 /// [`lacks_volumes_of`] for the class `STANDARD`.
@@ -68,66 +69,24 @@ pub fn is_full_for(
     shortfall(view, catalog, kind, is_over_limit, |_| true).is_some()
 }
 
-/// The failures that a volume survives.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[doc(hidden)]
-pub struct Protection {
-    members: usize,
-    /// The number of enclosures that may be lost at once.
-    enclosures: usize,
-    /// The most members in one enclosure.
-    in_enclosure: usize,
-    /// The most members in one chain, or the number that the profile allows if that is larger.
-    in_chain: usize,
-}
-
-impl Protection {
-    #[doc(hidden)]
-    pub fn of(topology: &Topology, profile: Profile, members: &[Option<DriveId>]) -> Self {
-        let mut counts = BTreeMap::new();
-        for drive in members.iter().flatten() {
-            let enclosure = topology.enclosure_of(*drive).map(|one| one.id);
-            *counts.entry(enclosure).or_insert(0usize) += 1;
-        }
-        let (present, spread) = (counts.values().sum::<usize>(), spread(topology, members));
-        let spare = present.saturating_sub(profile.k());
-        Self {
-            members: present,
-            enclosures: enclosures_survived(spare, counts.into_values()),
-            in_enclosure: spread.enclosure,
-            in_chain: spread.chain.max(wanted(topology, profile).chain),
-        }
+/// The protection of a new volume on `drives`, whatever their state. `None` if they are too few.
+fn protection_on(
+    drives: &BTreeSet<DriveId>,
+    topology: &Topology,
+    catalog: &ClassCatalog,
+    VolumeKind { profile, pool }: VolumeKind,
+) -> Option<Protection> {
+    let (mut ideal, fill) = (topology.clone(), Fill::default());
+    ideal.drives.retain(|id, drive| {
+        drive.state = DriveState::Healthy;
+        drives.contains(id)
+    });
+    for enclosure in ideal.enclosures.values_mut() {
+        enclosure.state = EnclosureState::Up;
     }
-
-    /// Whether this is in no respect weaker than `other`.
-    #[doc(hidden)]
-    pub const fn covers(self, other: Self) -> bool {
-        self.members >= other.members
-            && self.enclosures >= other.enclosures
-            && self.in_enclosure <= other.in_enclosure
-            && self.in_chain <= other.in_chain
-    }
-
-    /// The protection of a new volume on `drives`, whatever their state. `None` if they are too
-    /// few.
-    fn on(
-        drives: &BTreeSet<DriveId>,
-        topology: &Topology,
-        catalog: &ClassCatalog,
-        VolumeKind { profile, pool }: VolumeKind,
-    ) -> Option<Self> {
-        let (mut ideal, fill) = (topology.clone(), Fill::default());
-        ideal.drives.retain(|id, drive| {
-            drive.state = DriveState::Healthy;
-            drives.contains(id)
-        });
-        for enclosure in ideal.enclosures.values_mut() {
-            enclosure.state = EnclosureState::Up;
-        }
-        let choice = choose(&catalog.topology_of(&ideal, pool), &fill, profile, 0).ok()?;
-        let choice = complete(&ideal, &fill, profile, choice.members, 0);
-        Some(Self::of(topology, profile, &choice.members))
-    }
+    let choice = choose(&catalog.topology_of(&ideal, pool), &fill, profile, 0).ok()?;
+    let choice = complete(&ideal, &fill, profile, choice.members, 0);
+    Some(Protection::of(topology, profile, &choice.members))
 }
 
 /// The protection that a new volume would have if no drive were full, but only if the drives with
@@ -158,19 +117,23 @@ pub fn shortfall(
     if full.is_empty() {
         return None;
     }
-    let required = Protection::on(&(&full | &with_space), topology, catalog, kind)?;
-    let possible = Protection::on(&with_space, topology, catalog, kind);
+    let required = protection_on(&(&full | &with_space), topology, catalog, kind)?;
+    let possible = protection_on(&with_space, topology, catalog, kind);
     (!possible.is_some_and(|possible| possible.covers(required))).then_some(required)
 }
 
 /// Whether deleted data should be freed early: a drive is full, or `STANDARD` has run out of
-/// volumes. The root state does not say how full the other drives are.
+/// volumes. The root state does not say how full the other drives are. From level 4, it does not
+/// tell whether `STANDARD` needs volumes either; see [`has_run_out`].
 #[doc(hidden)]
 pub fn is_short(view: &RootView) -> bool {
     let mut drives = view.topology.drives.values();
     let standard = |profile| ClassCatalog::from_parts(profile, [], []);
+    let profile = view
+        .profile
+        .filter(|_| Level::new(view.level) < Level::FOURTH);
     drives.any(|drive| drive.state == DriveState::Full)
-        || (view.profile).is_some_and(|profile| has_run_out(view, &standard(profile)))
+        || profile.is_some_and(|profile| has_run_out(view, &standard(profile)))
 }
 
 /// Whether any class lacks volumes although enough of its drives are in service. With too few, the

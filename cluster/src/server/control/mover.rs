@@ -27,6 +27,7 @@ pub(crate) use self::survey::{PAGE, Pages};
 use super::planner::LatestHeartbeats;
 use super::volumes::Underfilled;
 use crate::api::class::ClassCatalog;
+use crate::api::level::Level;
 use crate::api::moves::{Intent, MoveOrder, PlanNote, Reason, Stage};
 use crate::api::root::{RootCommand, RootView};
 use crate::env;
@@ -349,6 +350,9 @@ impl MoveScheduler {
             }
         }
         let (mut orders, mut left) = (Vec::new(), VecDeque::new());
+        // The rebuilds of a volume share their reads, so the others join the first without a slot.
+        let shares_reads = Level::new(scene.view.level) >= Level::FOURTH;
+        let mut rebuilding = BTreeSet::new();
         while let Some(step) = self.queue.pop_front() {
             if !can_be_made(basis, &step) {
                 self.evened = None;
@@ -361,7 +365,9 @@ impl MoveScheduler {
             };
             let coming = coming.entry(step.to).or_default();
             let fits = || *coming + step.bytes <= scene.room(step.to);
-            if !slots.have_room(&drives, settings) || scene.holds(&step) || !fits() {
+            let has_slot = slots.have_room(&drives, settings)
+                || (step.is_rebuild() && rebuilding.contains(&step.volume));
+            if !has_slot || scene.holds(&step) || !fits() {
                 left.push_back(step);
                 continue;
             }
@@ -378,6 +384,9 @@ impl MoveScheduler {
             }
             slots.take(&drives);
             *coming += bytes;
+            if shares_reads && step.is_rebuild() && rebuilding.insert(step.volume) {
+                self.retry_siblings(&step, &mut left);
+            }
             orders.push(MoveOrder {
                 volume: step.volume,
                 member: step.member,
@@ -388,6 +397,14 @@ impl MoveScheduler {
         }
         self.queue = left;
         Ok((!orders.is_empty()).then_some(RootCommand::BeginMoves(orders)))
+    }
+
+    /// Returns the rebuilds of the same volume that were just passed over to the queue's front. A
+    /// plan lists them together.
+    fn retry_siblings(&mut self, step: &Move, left: &mut VecDeque<Move>) {
+        while let Some(sibling) = left.pop_back_if(|last| last.volume == step.volume) {
+            self.queue.push_front(sibling);
+        }
     }
 }
 

@@ -47,6 +47,8 @@ pub(crate) struct VolumeController {
     reopened: BTreeSet<(VolumeId, Epoch)>,
     attached: AttachmentTimes,
     kinds: BTreeMap<VolumeKind, KindState>,
+    /// The bytes in the unsealed volumes of a superseded class, and when they last changed.
+    superseded: Option<(u64, Duration)>,
 }
 
 /// The state that is kept for each kind of volumes in use.
@@ -90,7 +92,11 @@ impl VolumeController {
             !self.reopened.contains(&(volume.id, volume.epoch))
                 && self.attached.is_known(&view.topology, volume, now)
         });
-        let kinds = catalog.kinds();
+        let mut kinds = catalog.kinds();
+        let standard = catalog.standard().kind();
+        if !kinds.contains(&standard) && self.is_written(view, beats, standard, now) {
+            kinds.insert(standard);
+        }
         self.kinds.retain(|kind, _| kinds.contains(kind));
         let mut commands = Vec::new();
         for (kind, turn) in kinds.iter().copied().zip(0u64..) {
@@ -123,6 +129,26 @@ impl VolumeController {
             }
         }
         commands
+    }
+
+    /// Whether the volumes of a superseded class have changed in the last minute. An upload that
+    /// began in them can continue in no other kind.
+    fn is_written(
+        &mut self,
+        view: &RootView,
+        beats: &LatestHeartbeats,
+        kind: VolumeKind,
+        now: Duration,
+    ) -> bool {
+        let unsealed = of_kind(view, kind).filter(|volume| volume.state != VolumeState::Sealing);
+        let unsealed = BTreeSet::from_iter(unsealed.map(|volume| volume.id));
+        let shards = beats.values().flat_map(|(_, beat)| &beat.shards);
+        let shards = shards.filter(|shard| unsealed.contains(&shard.volume));
+        let bytes = shards.map(|shard| shard.bytes).sum();
+        let unchanged = self.superseded.filter(|(last, _)| *last == bytes);
+        let (_, since) = unchanged.unwrap_or((bytes, now));
+        self.superseded = (!unsealed.is_empty()).then_some((bytes, since));
+        !unsealed.is_empty() && now.saturating_sub(since) < MINUTE
     }
 
     /// Whether all enclosures have reported, or have had time to.

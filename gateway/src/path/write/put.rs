@@ -53,8 +53,9 @@ pub(crate) async fn write(
     }
 }
 
-/// With a `volume`, which must be of the `kind`, the blob begins there if that is still usable.
-/// Unless it `may_inline`, it is inline only if empty.
+/// With a `volume`, which must be of the `kind`, a job moves the blob: it begins there if that is
+/// still usable, and gets the layout that takes less space. Unless it `may_inline`, it is inline
+/// only if empty.
 pub(crate) async fn write_blob(
     inner: Arc<Inner>,
     kind: VolumeKind,
@@ -76,6 +77,10 @@ pub(crate) async fn write_blob(
         true => 0,
         false => inner.settings.inline_limit,
     };
+    let small_limit = match volume {
+        Some(_) => inner.settings.moved_limit_of(profile),
+        None => inner.settings.small_limit_of(profile),
+    };
     let mut assembler = Assembler {
         blob: BlobId::new(inner.env.random.next_u128()),
         inner: Arc::clone(&inner),
@@ -87,6 +92,7 @@ pub(crate) async fn write_blob(
         digests,
         until,
         inline_limit,
+        small_limit,
         next_stripe: 0,
         partial: Buffer::default(),
         share: None,
@@ -120,6 +126,8 @@ struct Assembler {
     until: Duration,
     /// A body of up to this many bytes is stored in its record.
     inline_limit: u64,
+    /// The longest body that gets the shortened code.
+    small_limit: u64,
     next_stripe: u32,
     /// The stripe that is being filled.
     partial: Buffer,
@@ -330,7 +338,7 @@ impl Assembler {
 
     /// Whether a body of `len` bytes is kept in one fragment, if not inline.
     fn is_small(&self, len: u64) -> bool {
-        len <= self.settings().small_limit_of(self.profile)
+        len <= self.small_limit
     }
 
     fn settings(&self) -> &PathSettings {

@@ -1,17 +1,16 @@
 //! Refuses a write whose storage class is full or has no volumes (PROTOCOLS 15).
 
-use enfilade_core::api::class::STANDARD;
 use enfilade_core::api::space::lacks_volumes_of;
 use enfilade_placement::VolumeKind;
 
 use crate::path::Inner;
 use crate::path::types::{CLASS_UNAVAILABLE, SPILLING, STORAGE_FULL, WriteError};
 
-/// `kind`, or that of the standard class.
+/// `kind`, or that of the default class.
 pub(super) fn resolve(inner: &Inner, kind: Option<VolumeKind>) -> Result<VolumeKind, WriteError> {
-    let standard = || inner.view.root().profile.map(VolumeKind::anywhere);
+    let default = || Some(inner.view.catalog()?.default_class().kind());
     let no_profile = || WriteError::NoVolume("the cluster has no profile yet".to_owned());
-    kind.or_else(standard).ok_or_else(no_profile)
+    kind.or_else(default).ok_or_else(no_profile)
 }
 
 /// Fails if a body of `len` bytes needs a volume and its class has none. Called before the body is
@@ -61,10 +60,10 @@ pub(super) fn no_volume(inner: &Inner, kind: VolumeKind) -> WriteError {
     })
 }
 
-/// The names of the classes of a kind; `None` if there are none, or if one is the standard class.
+/// The names of the classes of a kind; `None` if there are none, or if one is the default class.
 fn class_names(inner: &Inner, kind: VolumeKind) -> Option<String> {
     let catalog = inner.view.catalog()?;
     let classes = catalog.classes().filter(|class| class.kind() == kind);
     let names: Vec<&str> = classes.map(|class| class.name.as_str()).collect();
-    (!names.is_empty() && !names.contains(&STANDARD)).then(|| names.join(" and "))
+    (!names.is_empty() && catalog.default_class().kind() != kind).then(|| names.join(" and "))
 }

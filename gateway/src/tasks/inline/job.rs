@@ -1,4 +1,5 @@
-//! The scan that finds cold inline blobs, and the move of one blob.
+//! The scan that finds cold small blobs, and the move of an inline one. Those with the shortened
+//! code get the full code.
 
 use enfilade_core::api::extension::{Amendment, NewContent};
 use enfilade_core::api::key::ObjectKey;
@@ -16,14 +17,12 @@ use crate::path::digest::crc64::Crc64;
 use crate::store::rules::inline::{cold_days, cutoff_ms};
 use crate::store::targets::{Obstacle, Route};
 use crate::store::{StoreError, StoreResult, class};
+use crate::tasks::reencode::{shrink, would_shrink};
 use crate::tasks::tiering::Version;
 use crate::tasks::tiering::rules::last_use_ms;
 
 /// Many blobs in flight share the syncs and the padding of commit groups.
-const OPTIONS: ScanOptions = ScanOptions {
-    inline_min: MOVED_MIN,
-    lanes: 128,
-};
+const LANES: usize = 128;
 
 /// A longer part is not looked up in content rows. This is far above the inline limit.
 const INLINE_PART_MAX: u64 = 256 << 10;
@@ -66,11 +65,18 @@ impl Handler for InlineJob {
         let is_urgent = || self.days.is_none() && view.root().tight;
         let select = |_: &Bucket, version: &ScannedVersion| {
             let record = &version.record;
-            (may_be_movable(record) && (last_use_ms(record) <= cutoff_ms || is_urgent()))
-                .then_some(())
+            let is_cold = last_use_ms(record) <= cutoff_ms;
+            ((may_be_movable(record) && (is_cold || is_urgent()))
+                || (is_cold && shortened(record).is_some()))
+            .then_some(())
+        };
+        // Only inline blobs relieve a metadata device, and the partitions find those quickly.
+        let options = ScanOptions {
+            inline_min: if root.tight { MOVED_MIN } else { 0 },
+            lanes: LANES,
         };
         let visit = |bucket, version, ()| self.visit(task, bucket, version);
-        task.scan_with(OPTIONS, buckets, select, visit).await
+        task.scan_with(options, buckets, select, visit).await
     }
 }
 
@@ -81,6 +87,19 @@ impl InlineJob {
         bucket: Bucket,
         scanned: ScannedVersion,
     ) -> Result<(), JobError> {
+        if let Some(len) = shortened(&scanned.record) {
+            let result = match self.dry_run {
+                true => Ok(true),
+                false => shrink(task, &bucket, &scanned.key, scanned.record).await,
+            };
+            return match result {
+                Err(JobError::Retry(cause) | JobError::Failed(cause)) if self.days.is_none() => {
+                    task.skip(cause);
+                    Ok(())
+                }
+                result => self.count(task, Ok(result?), len),
+            };
+        }
         let version = Version::new(task, &bucket, &scanned.key, scanned.record.stamp);
         let last = last_blob(task, &version.at, &scanned.record).await?;
         let Some(old) = last.filter(|last| is_movable(&last.blob)) else {
@@ -90,10 +109,20 @@ impl InlineJob {
             true => Ok(true),
             false => relocate(task, &bucket, &version, scanned.record, &old).await?,
         };
+        self.count(task, result, old.blob.len)
+    }
+
+    /// Counts the move of a blob of `len` bytes.
+    fn count(
+        &self,
+        task: &TaskContext,
+        result: Result<bool, Obstacle>,
+        len: u64,
+    ) -> Result<(), JobError> {
         match result {
             Ok(true) => task.progress(|progress| {
                 progress.objects += 1;
-                progress.bytes += old.blob.len;
+                progress.bytes += len;
             }),
             Ok(false) => task.skip("overwritten, deleted or moved meanwhile"),
             // The standing job tries again in its next pass.
@@ -102,6 +131,12 @@ impl InlineJob {
         }
         Ok(())
     }
+}
+
+/// The length of the version's last blob, if the full code would store it in less space.
+fn shortened(record: &ObjectRecord) -> Option<u64> {
+    let last = record.content.in_record()?.last()?;
+    would_shrink(last).then_some(last.len)
 }
 
 fn is_movable(blob: &Blob) -> bool {
@@ -145,12 +180,13 @@ async fn relocate(
     let store = task.store();
     let (catalog, class) = (task.catalog()?, record.extensions().class().cloned());
     // A removed class has no open volumes, so the blob goes to the bucket's class instead.
-    let own = catalog.get(record.extensions().class_name());
+    let own = catalog.storing(record.extensions().class_name());
+    let own = own.filter(|class| !class.removed);
     let other = own.is_none().then(|| class::of_bucket(store, bucket).class);
-    let to = own.or_else(|| catalog.get(&other.as_ref()?.name));
+    let to = own.or_else(|| catalog.storing(&other.as_ref()?.name));
     let route = Route {
         from: None,
-        to: to.unwrap_or(catalog.standard()).kind(),
+        to: to.unwrap_or(catalog.default_class()).kind(),
     };
     let content = match copy(task, &version.at, &old.blob, route).await {
         Ok(Some(content)) => content,

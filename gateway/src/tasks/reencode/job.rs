@@ -1,4 +1,4 @@
-//! The job that converts a bucket to its class, and the one that converts late writes.
+//! The jobs that convert buckets to their class, and the one that converts late writes.
 
 use std::time::Duration;
 
@@ -10,6 +10,7 @@ use enfilade_core::api::record::{ObjectRecord, VersionKind};
 use enfilade_core::api::root::Bucket;
 use enfilade_core::api::work::{Item, OutboxEntry, Queue, ScannedVersion};
 use enfilade_placement::{BucketId, VolumeKind};
+use futures::stream::{self, StreamExt as _, TryStreamExt as _};
 
 use super::merge::Merge;
 use super::{class_of, is_convertible, move_to_class, needs_rewrite};
@@ -19,6 +20,9 @@ use crate::tasks::tiering::{find_bucket, reload};
 /// The most moves of one version whose class keeps changing.
 const ATTEMPTS_MAX: usize = 4;
 
+/// The buckets whose earlier writes are awaited at once. Each takes one lease.
+const BUCKETS_AT_ONCE: usize = 256;
+
 /// The handler of a conversion, a merge, or the queue of late writes.
 pub(crate) fn handler(spec: &JobSpec) -> Option<Box<dyn DynHandler>> {
     match spec.clone() {
@@ -27,8 +31,14 @@ pub(crate) fn handler(spec: &JobSpec) -> Option<Box<dyn DynHandler>> {
                 name: class,
                 chosen: false,
             };
+            let bucket = Some(bucket);
             Some(Box::new(Conversion { bucket, class, all }))
         }
+        JobSpec::Widen { .. } => Some(Box::new(Conversion {
+            bucket: None,
+            class: StoredClass::standard(),
+            all: false,
+        })),
         JobSpec::Merge { volumes } => Some(Box::new(Merge(volumes))),
         JobSpec::Queue(Queue::Reencoding) => Some(Box::new(LateWrites)),
         _ => None,
@@ -37,7 +47,8 @@ pub(crate) fn handler(spec: &JobSpec) -> Option<Box<dyn DynHandler>> {
 
 /// Moves the versions of a bucket to the class that the bucket was given.
 struct Conversion {
-    bucket: BucketId,
+    /// `None` for all buckets that follow the default class.
+    bucket: Option<BucketId>,
     class: StoredClass,
     /// Whether versions with a chosen class move too.
     all: bool,
@@ -46,26 +57,31 @@ struct Conversion {
 impl Handler for Conversion {
     async fn run(&self, task: &TaskContext) -> Result<(), JobError> {
         let store = task.store();
-        let Some(bucket) = find_bucket(store, self.bucket).await? else {
-            return Ok(());
-        };
-        if !task.covers(&bucket) {
+        store.view.refresh().await?;
+        let mut buckets = Vec::from_iter(store.view.root().buckets.values().cloned());
+        buckets.retain(|bucket| {
+            let follows = || bucket_class(task, bucket.id) == self.class;
+            self.bucket.map_or_else(follows, |id| id == bucket.id) && task.covers(bucket)
+        });
+        if buckets.is_empty() {
             return Ok(());
         }
         if task.checkpoint().is_empty() {
-            task.outlast_writes(self.bucket).await?;
+            let waits = Vec::from_iter(buckets.iter().map(|it| task.outlast_writes(it.id)));
+            let waits = stream::iter(waits).buffer_unordered(BUCKETS_AT_ONCE);
+            waits.try_collect::<()>().await?;
             task.save(Bytes::from_static(b"waited")).await?;
         }
         store.view.refresh().await?;
         let catalog = task.catalog()?;
-        let class = catalog.get(&self.class.name);
-        let Some(class) = class.filter(|_| self.is_current(task)) else {
+        let class = catalog.storing(&self.class.name);
+        let Some(class) = class.filter(|class| !class.removed && self.is_current(task)) else {
             let text = "the bucket was given another class; see `enfilade job list`";
             return Err(JobError::Failed(text.to_owned()));
         };
         let kind = class.kind();
         task.scan(
-            vec![(bucket, String::new())],
+            buckets.into_iter().map(|it| (it, String::new())).collect(),
             |_, version| self.may_have_work(&version.record, kind).then_some(()),
             |bucket, version, ()| self.visit(task, bucket, version),
         )
@@ -75,7 +91,7 @@ impl Handler for Conversion {
 
 impl Conversion {
     fn is_current(&self, task: &TaskContext) -> bool {
-        bucket_class(task, self.bucket) == self.class
+        (self.bucket).is_none_or(|bucket| bucket_class(task, bucket) == self.class)
     }
 
     /// The blobs count too, because a conversion that was superseded may have moved some of them.

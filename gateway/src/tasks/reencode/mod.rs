@@ -11,12 +11,13 @@ mod version;
 
 use enfilade_core::api::extension::StoredClass;
 use enfilade_core::api::record::{Blob, Layout, ObjectRecord, Place, VersionKind};
-use enfilade_placement::{Profile, VolumeKind};
+use enfilade_placement::{BlobId, Profile, VolumeKind};
+use enfilade_storage_node::api::shape::Shape;
 
 pub(crate) use self::job::handler;
 pub(crate) use self::redundancy::check_redundancy;
-pub(crate) use self::version::move_to_class;
-use crate::path::settings::PathSettings;
+pub(crate) use self::version::{move_to_class, shrink};
+use crate::path::settings::{FRAGMENT_OVERHEAD, PathSettings};
 use crate::store::class::is_chosen;
 
 /// Whether the conversion of its bucket applies to a version. A version whose class was chosen by a
@@ -46,18 +47,48 @@ pub fn needs_rewrite(blob: &Blob, kind: VolumeKind) -> bool {
     kind_of(blob).is_some_and(|stored| stored != kind)
 }
 
-/// A blob as it would be coded with another profile under the default settings, without extents.
+/// A blob as a job would code it with a profile under the default settings, without extents.
 pub fn recoded(blob: &Blob, profile: Profile) -> Blob {
-    let layout = match blob.len <= PathSettings::default().small_limit_of(profile) {
-        true => Layout::Shortened,
-        false => Layout::Full,
-    };
     let place = Place::Striped {
         profile,
-        layout,
+        layout: layout(blob.len, PathSettings::default().moved_limit_of(profile)),
         extents: Vec::new(),
     };
     Blob { place, ..*blob }
+}
+
+/// The space of a blob of `len` bytes in volumes, with the overhead of its fragments: as a client
+/// writes it, and after a job has moved it.
+pub fn space_of(len: u64, profile: Profile) -> [u64; 2] {
+    let settings = PathSettings::default();
+    let limits = [
+        settings.small_limit_of(profile),
+        settings.moved_limit_of(profile),
+    ];
+    limits.map(|limit| {
+        let shape = Shape {
+            blob: BlobId::new(0),
+            profile,
+            layout: layout(len, limit),
+        };
+        shape.raw_len(len) + shape.stored().count() as u64 * FRAGMENT_OVERHEAD
+    })
+}
+
+/// Whether a blob has the shortened code, and would take less space with the full one.
+pub(crate) fn would_shrink(blob: &Blob) -> bool {
+    Shape::of(blob).is_some_and(|shape| {
+        shape.layout == Layout::Shortened
+            && shape.profile.k() > 1
+            && blob.len > PathSettings::default().moved_limit_of(shape.profile)
+    })
+}
+
+const fn layout(len: u64, small_limit: u64) -> Layout {
+    match len <= small_limit {
+        true => Layout::Shortened,
+        false => Layout::Full,
+    }
 }
 
 fn class_of(record: &ObjectRecord) -> StoredClass {

@@ -8,11 +8,12 @@ use enfilade_core::api::query::{BlobAt, PAGE_MAX};
 use enfilade_core::api::record::{ObjectRecord, Place};
 use enfilade_core::api::root::{LedgerQuery, LedgerRange};
 use enfilade_placement::spread::violations;
+use enfilade_placement::tolerance::Tolerance;
 use enfilade_placement::{BlobId, DriveId, EnclosureState, Volume, VolumeId};
 use enfilade_storage_node::api::shape::Shape;
 
 use crate::jobs::{JobError, TaskContext};
-use crate::store::tolerance::Tolerance;
+use crate::store::tolerance;
 
 /// The most ledger rows that are examined. Those of the volume in question come first.
 const LEDGER_ROWS: u32 = 1000;
@@ -100,7 +101,7 @@ async fn check_members(task: &TaskContext, volume: &Volume) -> Result<(), JobErr
         return Ok(());
     }
     // The hardware may allow nothing better.
-    let best = Tolerance::of_kind(&root, &*task.catalog()?, volume.kind()).unwrap_or_default();
+    let best = tolerance::of_kind(&root, &*task.catalog()?, volume.kind()).unwrap_or_default();
     match Tolerance::of(topology, volume.profile, members).covers(best) {
         true => Ok(()),
         false => Err(JobError::Failed(format!(

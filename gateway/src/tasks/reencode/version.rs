@@ -14,7 +14,7 @@ use enfilade_core::api::root::Bucket;
 use enfilade_placement::{VolumeId, VolumeKind};
 
 use super::redundancy::blobs_of;
-use super::{class_of, kind_of, needs_rewrite};
+use super::{class_of, kind_of, needs_rewrite, would_shrink};
 use crate::jobs::relocation::{Redundancy, Relocation, relocation_failed};
 use crate::jobs::{JobError, TaskContext};
 use crate::path::types::ReadContent;
@@ -55,7 +55,7 @@ pub(crate) async fn move_to_class(
         from: class_of(&record),
         to: class,
         kind,
-        leaving: None,
+        selection: Selection::OtherKinds,
     };
     // Boxed, because scans hold many of these futures.
     Box::pin(transition.run(record)).await
@@ -69,6 +69,27 @@ pub(super) async fn move_out_of(
     record: ObjectRecord,
     volumes: &BTreeSet<VolumeId>,
 ) -> Result<bool, JobError> {
+    rewrite(task, bucket, key, record, Selection::In(volumes)).await
+}
+
+/// Like [`move_to_class`], for the small blobs that the full code stores in less space. The class
+/// stays.
+pub(crate) async fn shrink(
+    task: &TaskContext,
+    bucket: &Bucket,
+    key: &str,
+    record: ObjectRecord,
+) -> Result<bool, JobError> {
+    rewrite(task, bucket, key, record, Selection::Shortened).await
+}
+
+async fn rewrite(
+    task: &TaskContext,
+    bucket: &Bucket,
+    key: &str,
+    record: ObjectRecord,
+    selection: Selection<'_>,
+) -> Result<bool, JobError> {
     let class = class_of(&record);
     let transition = Transition {
         task,
@@ -76,14 +97,26 @@ pub(super) async fn move_out_of(
         from: class.clone(),
         to: &class,
         kind: kind_of_class(task, &class)?,
-        leaving: Some(volumes),
+        selection,
     };
     Box::pin(transition.run(record)).await
 }
 
 fn kind_of_class(task: &TaskContext, class: &StoredClass) -> Result<VolumeKind, JobError> {
-    let kind = task.catalog()?.get(&class.name).map(|class| class.kind());
+    let catalog = task.catalog()?;
+    let storing = catalog.storing(&class.name).filter(|class| !class.removed);
+    let kind = storing.map(|class| class.kind());
     kind.ok_or_else(|| JobError::Failed(format!("storage class {} does not exist", class.name)))
+}
+
+/// The blobs of a version that move.
+#[derive(Clone, Copy)]
+enum Selection<'a> {
+    /// Those that are not in volumes of the class.
+    OtherKinds,
+    /// Those with an extent in these volumes.
+    In(&'a BTreeSet<VolumeId>),
+    Shortened,
 }
 
 /// The move of one version.
@@ -94,8 +127,7 @@ struct Transition<'a> {
     to: &'a StoredClass,
     /// The kind of the volumes of `to`.
     kind: VolumeKind,
-    /// If set, only the blobs in these volumes move.
-    leaving: Option<&'a BTreeSet<VolumeId>>,
+    selection: Selection<'a>,
 }
 
 impl Transition<'_> {
@@ -145,12 +177,13 @@ impl Transition<'_> {
     async fn blobs_left(&self, record: &ObjectRecord) -> Result<(Vec<BlobAt>, usize), JobError> {
         let mut all = blobs_of(self.task, &self.version.at, record).await?;
         let total = all.len();
-        all.retain(|one| match (self.leaving, &one.blob.place) {
-            (None, _) => needs_rewrite(&one.blob, self.kind),
-            (Some(leaving), Place::Striped { extents, .. }) => {
+        all.retain(|one| match (self.selection, &one.blob.place) {
+            (Selection::OtherKinds, _) => needs_rewrite(&one.blob, self.kind),
+            (Selection::Shortened, _) => would_shrink(&one.blob),
+            (Selection::In(leaving), Place::Striped { extents, .. }) => {
                 extents.iter().any(|one| leaving.contains(&one.volume))
             }
-            (Some(_), Place::Inline) => false,
+            (Selection::In(_), Place::Inline) => false,
         });
         Ok((all, total))
     }
@@ -187,7 +220,11 @@ impl Transition<'_> {
             from: kind_of(&old.blob),
             to: self.kind,
         };
-        let failed = |error| relocation_failed(&format!("storage class {}", self.to.name), error);
+        let catalog = self.task.catalog()?;
+        let name = catalog
+            .storing(&self.to.name)
+            .map_or(&self.to.name, |class| &class.name);
+        let failed = |error| relocation_failed(&format!("storage class {name}"), error);
         let relocation = Relocation::begin(self.task, at, Redundancy::Full(route), len).await;
         let mut relocation = relocation.map_err(failed)?;
         let content = ReadContent {
@@ -218,7 +255,7 @@ impl Transition<'_> {
         let (class, is_empty) = (self.to.clone(), copies.is_empty());
         let blobs = NewContent::Blobs(copies);
         let content = blobs.clone();
-        let change = match (is_empty, is_last && self.leaving.is_none()) {
+        let change = match (is_empty, is_last && self.from != *self.to) {
             (true, _) => Amendment::Extension(Extension::Class(class)),
             (false, false) => Amendment::Relocate { offset, content },
             (false, true) => Amendment::Reclassify {

@@ -175,7 +175,7 @@ impl NewVersion<'_> {
         let redundancy = match lens.iter().rev().skip(1).any(|len| *len < BLOB_MIN) {
             true => Redundancy::Full(Route {
                 from: None,
-                to: self.kind.unwrap_or(task.catalog()?.standard().kind()),
+                to: self.kind.unwrap_or(task.catalog()?.default_class().kind()),
             }),
             false => Redundancy::Ordinary(self.kind),
         };

@@ -105,7 +105,7 @@ fn redundancy(
     if is_inline || !(is_adopted || version.leaves_tier) {
         return Ok(Redundancy::Ordinary(kind));
     }
-    let to = kind.unwrap_or(version.task.catalog()?.standard().kind());
+    let to = kind.unwrap_or(version.task.catalog()?.default_class().kind());
     Ok(Redundancy::Full(Route { from: None, to }))
 }
 

@@ -162,6 +162,13 @@ async fn describe(cluster: &Cluster, name: String) -> Result<BucketSettings, Adm
     if view.level >= Level::SECOND.get() {
         let documents = cluster.documents().await?;
         storage = BucketStorage::of(&documents, bucket.id);
+        let default = |profile| {
+            ClassCatalog::new(&documents, profile)
+                .default_class()
+                .name
+                .clone()
+        };
+        storage.class = storage.class.or_else(|| view.profile.map(default));
         conversion = conversions(&documents, bucket.id).pop();
         setting = Setting::of(&documents, bucket.id);
         extracting = Jobs::unfinished(&documents, bucket.id);

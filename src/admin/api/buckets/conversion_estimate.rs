@@ -35,16 +35,22 @@ pub(super) async fn next_page(
     let bucket = bucket_id(&facts.view, name)?;
     let (mut tally, available, warning) = {
         let review = classes::review(cluster, &facts)?;
-        let class = review.catalog.get(&request.class);
+        let class = (review.catalog.storing(&request.class)).filter(|class| !class.removed);
         let class = class.ok_or_else(|| classes::unknown(&request.class))?;
         let tally = Tally {
             share_of_all: capacity_permille(&facts.view.topology, &review.catalog, class.pool),
-            class: class.clone(),
+            class: Class {
+                name: request.class.clone(),
+                ..class.clone()
+            },
             all: request.all,
             total: request.previous.unwrap_or_default(),
         };
         let current = BucketStorage::of(&facts.documents, bucket);
-        let current = review.catalog.get(current.class_name()).unwrap_or(class);
+        let current = review
+            .catalog
+            .storing(current.class_name())
+            .unwrap_or(class);
         let (from, to) = (review.describe(current), review.describe(class));
         let is_weaker = class.profile.m() < current.profile.m()
             || to.survives_enclosures < from.survives_enclosures;

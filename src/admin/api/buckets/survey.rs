@@ -105,13 +105,7 @@ pub(super) fn replicas(view: &RootView) -> u64 {
 /// The size of all fragments of a blob, or of all its replicas if it is inline. It leaves out the
 /// headers and block padding of the logs.
 pub(super) fn raw_len(blob: &Blob, replicas: u64) -> u64 {
-    let Some(shape) = Shape::of(blob) else {
-        return blob.len * replicas;
-    };
-    let (full, rest) = (blob.len / shape.stripe_len(), blob.len % shape.stripe_len());
-    let last = if rest == 0 { 0 } else { shape.unit_for(rest) };
-    let per_member = full * u64::from(shape.profile.unit()) + u64::from(last);
-    per_member * shape.stored().count() as u64
+    Shape::of(blob).map_or(blob.len * replicas, |shape| shape.raw_len(blob.len))
 }
 
 /// Visits the object versions after a position, each with its local blobs, for [`PAGE_TIME`].

@@ -29,7 +29,7 @@ const CLASSES_MAX: usize = 16;
 const NAMES_MAX: usize = 1024;
 
 /// The number of times that an edit is decided again after a concurrent change.
-const ATTEMPTS: usize = 32;
+pub(super) const ATTEMPTS: usize = 32;
 
 /// The overhead of profile 1+16.
 const OVERHEAD_MAX: f64 = 17.0;
@@ -44,6 +44,9 @@ pub(in crate::api) fn routes() -> Vec<Route> {
         post("/classes/{name}", Write, set).about("Changes a storage class (`class set`)."),
         post("/classes/{name}/remove", Write, remove)
             .about("Stops new writes to a class (`class remove`)."),
+        post("/widen", Write, super::widen::widen)
+            .about("Widens the default class, and converts its buckets (`class widen`).")
+            .fails(409, "No profile is better, or the given one is worse."),
     ]
 }
 
@@ -118,7 +121,11 @@ fn design(
 }
 
 /// Checks that the name is free and that the cluster has room for another class.
-fn check_vacancy(facts: &Facts, review: &ClassReview<'_>, new: &Class) -> Result<(), String> {
+pub(super) fn check_vacancy(
+    facts: &Facts,
+    review: &ClassReview<'_>,
+    new: &Class,
+) -> Result<(), String> {
     let is_namesake = |name: &str| name.eq_ignore_ascii_case(&new.name);
     let remotes = remotes::all(&facts.documents);
     if let Some(remote) = remotes.iter().find(|remote| is_namesake(&remote.name)) {
@@ -191,7 +198,22 @@ async fn set(
                 AdminError::conflict(format!("cannot change class {name}: {cause}"))
             })?;
         }
-        Ok((vec![class.put()], review.describe(&class)))
+        let mut edits = vec![class.put()];
+        // The objects that name this class are stored in the default class.
+        if let Some(compression) = request
+            .compression
+            .filter(|_| review.catalog.is_superseded(old))
+        {
+            let default = review.catalog.default_class().clone();
+            edits.push(
+                Class {
+                    compression,
+                    ..default
+                }
+                .put(),
+            );
+        }
+        Ok((edits, review.describe(&class)))
     };
     edit(&cluster, "changing a storage class", decide).await
 }
@@ -204,6 +226,10 @@ async fn remove(Param(name): Param<String>, cluster: Cluster) -> Reply<ClassInfo
         let old = review.catalog.get(&name).ok_or_else(|| unknown(&name))?;
         if name == STANDARD {
             return Err(refusal("it is built in".to_owned()));
+        }
+        if name == review.catalog.default_class().name {
+            let cause = "it is the default class; replace it with `enfilade class widen` first";
+            return Err(refusal(cause.to_owned()));
         }
         let class = Class {
             removed: true,

@@ -161,9 +161,5 @@ fn relabel(
         .values()
         .filter(|new| catalog.pool(new.id) != Some(new));
     let edits = changed.map(Pool::put).collect();
-    let (profile, classes) = (catalog.standard().profile, catalog.classes_with_removed());
-    Ok((
-        edits,
-        ClassCatalog::from_parts(profile, classes.cloned(), pools.into_values()),
-    ))
+    Ok((edits, catalog.with_pools(pools)))
 }

@@ -10,3 +10,4 @@ pub(super) mod moves;
 pub(crate) mod plans;
 pub(crate) mod stops;
 pub(super) mod volumes;
+mod widen;

@@ -1,5 +1,7 @@
 //! Dry runs: the data movement that a change would cause, and its effect on durability.
 
+mod outcome;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use enfilade_core::api::class::ClassCatalog;
@@ -11,11 +13,9 @@ use enfilade_host::plural::counted;
 use enfilade_placement::plan::pools::{self, ShardBytes};
 use enfilade_placement::plan::{self, Input, Refusal, Summary, Violations, Wait};
 use enfilade_placement::units::ByteSize;
-use enfilade_placement::{
-    ChainId, Drive, DriveId, DriveState, Enclosure, EnclosureId, EnclosureState, Generation,
-    Topology, Volume, VolumeState,
-};
+use enfilade_placement::{ChainId, Drive, DriveId, DriveState, EnclosureId, Topology, VolumeState};
 
+use self::outcome::Outcome;
 use super::actions::removal_blockers;
 use crate::api::error::{AdminError, Reply};
 use crate::api::extract::{Cluster, Json};
@@ -23,7 +23,6 @@ use crate::api::table::Access::Read;
 use crate::api::table::{Route, post};
 use crate::model;
 use crate::model::{MoveRequest, MoveResponse};
-use crate::status::tally::Tally;
 use crate::status::{Facts, blocked, durability};
 
 pub(in crate::api) fn routes() -> Vec<Route> {
@@ -166,21 +165,13 @@ pub(crate) async fn dry_run(facts: &Facts, change: &Change) -> Result<DryRun, Ad
     let drives = facts.reports.iter().map(|report| &report.beat);
     let outlook = MoveForecast::new(&facts.view, |_| true, drives);
     let (view, volumes) = (facts.view.clone(), facts.volumes.clone());
-    let hardware = facts.inspection.hardware();
+    let outcome = Outcome::new(facts);
     let catalog = facts.catalog();
     let labels = catalog.iter().flat_map(ClassCatalog::labels).collect();
     let (_, obstacle) = blocked::obstacle(facts, &topology, &leaving);
     let is_loss = matches!(change, Change::Fail(_));
     let planned = env::spawn_blocking(move || {
-        let safe = |topology: &Topology, volumes: &[Volume]| {
-            durability::durability(
-                &view,
-                topology,
-                &hardware,
-                &Tally::of(topology, &hardware, volumes),
-            )
-        };
-        let now = safe(&view.topology, &volumes);
+        let before = outcome.tally(&view.topology, &volumes);
         // Like the root leader, treat in-flight moves as complete.
         let mut settled = volumes;
         settled.retain(|volume| volume.state != VolumeState::Retired);
@@ -207,11 +198,11 @@ pub(crate) async fn dry_run(facts: &Facts, change: &Change) -> Result<DryRun, Ad
         };
         let mut shown = shown(&plan, &view);
         shown.unplaced_cause = (shown.unplaced > 0 || shown.overflow_bytes > 0).then_some(obstacle);
-        shown.before.durability = now;
+        outcome.describe_present(&view, &before, &mut shown.before);
         let mut after = settled.into_iter().map(|one| (one.id, one)).collect();
         plan::apply(&plan, &mut after);
-        let after: Vec<Volume> = after.into_values().collect();
-        shown.after.durability = safe(&topology, &after);
+        let after = outcome.tally(&topology, after.values());
+        outcome.describe_planned(&view, (&input, &plan), &after, &mut shown.after);
         DryRun { plan, shown }
     });
     planned
@@ -291,38 +282,8 @@ fn add(topology: &mut Topology, drives: u32, capacity: Option<u64>, chain: Optio
         .min_by_key(|id| (length(*id), *id));
     let chain = chain.or(shortest).unwrap_or(ChainId::new(1));
     let position = u32::try_from(length(chain)).unwrap_or(u32::MAX);
-    let last = topology.enclosures.keys().next_back();
-    let id = last.map_or(EnclosureId::new(1), |id| id.next());
-    topology.enclosures.insert(
-        id,
-        Enclosure {
-            id,
-            chain,
-            position,
-            state: EnclosureState::Up,
-            shard_address: String::new(),
-            meta_address: String::new(),
-            admin_address: String::new(),
-        },
-    );
     let largest = topology.drives.values().map(|drive| drive.capacity).max();
-    let capacity = capacity.or(largest).unwrap_or(0);
-    for slot in 0..drives {
-        // Real drive ids are random, so these synthetic ones do not collide with them.
-        let number = (u128::from(id.get()) << 32) | u128::from(slot);
-        let drive = DriveId::new(u128::MAX - number);
-        topology.drives.insert(
-            drive,
-            Drive {
-                id: drive,
-                enclosure: id,
-                slot,
-                capacity,
-                state: DriveState::Healthy,
-                generation: Generation::new(1),
-            },
-        );
-    }
+    topology.add_planned(chain, position, drives, capacity.or(largest).unwrap_or(0));
 }
 
 /// The rate and the seconds of a plan. Rebuilds have a guaranteed rate; that of other moves depends
@@ -332,7 +293,7 @@ fn duration(plan: &plan::Plan, view: &RootView) -> (u64, Option<u64>) {
     if plan.summary.rebuilt_bytes == 0 {
         return (rate, all.checked_div(rate));
     }
-    let rebuilds = durability::RepairSpeed::of(view).seconds(plan);
+    let rebuilds = durability::rebuild_speed(view).seconds(plan);
     let seconds = match all - plan.summary.rebuilt_bytes {
         0 => Some(rebuilds),
         moved => moved.checked_div(rate).map(|moves| moves + rebuilds),
@@ -361,7 +322,7 @@ fn shown(plan: &plan::Plan, view: &RootView) -> model::Plan {
         one_enclosure_loses: violated.one_enclosure_loses,
         fullest,
         emptiest,
-        durability: model::Durability::default(),
+        ..model::PlanSide::default()
     };
     model::Plan {
         moves: plan.moves.len(),

@@ -1,12 +1,16 @@
 //! Storage classes, and the labels that form pools of drives.
 
+use std::fmt;
+
 use enfilade_core::api::class::Compression;
+use enfilade_host::plural::counted;
 use enfilade_placement::DriveId;
 use enfilade_placement::intent::ClassIntent;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::model::foreign;
+use crate::model::jobs::Job;
 
 /// The storage classes and pools.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
@@ -57,6 +61,89 @@ pub struct ClassInfo {
     pub buckets: Vec<String>,
     /// Whether it was removed. It is listed while volumes that only it used hold data.
     pub removed: bool,
+    /// Whether it stores the buckets that name no class. Clients see it as `STANDARD`.
+    #[serde(default)]
+    pub default: bool,
+}
+
+/// The losses that leave every object readable. Each applies by itself.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
+pub struct Survival {
+    /// The number of drives that may be lost at once.
+    pub drives: usize,
+    /// The number of enclosures that may be lost at once, with their metadata replicas.
+    pub enclosures: usize,
+    /// Whether any one chain may be cut.
+    pub chain_cut: bool,
+}
+
+impl fmt::Display for Survival {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let drives = counted(self.drives, "drive", "drives");
+        let enclosures = counted(self.enclosures, "enclosure", "enclosures");
+        let cut = if self.chain_cut {
+            ", or a cut chain"
+        } else {
+            ""
+        };
+        write!(f, "{drives} or {enclosures}{cut}")
+    }
+}
+
+/// Free space that the default class cannot fill, because its volumes need other enclosures too.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Stranded {
+    /// Raw bytes.
+    pub bytes: u64,
+    /// The enclosures that have most of it.
+    pub enclosures: Vec<u32>,
+    /// The way to make it usable.
+    pub remedy: String,
+}
+
+/// `POST /admin/v1/widen`.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct WidenClass {
+    /// `k+m`. By default, the one that gives the most usable space and lowers no tolerance.
+    pub profile: Option<String>,
+    /// The name of the new class. By default it is `WIDE`, or an existing class with the profile.
+    pub name: Option<String>,
+    /// Returns the effect, and changes nothing.
+    pub dry_run: bool,
+    /// Accepts a `profile` that lowers a tolerance or the usable space.
+    pub force: bool,
+}
+
+/// The change of the default class.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
+pub struct Widening {
+    pub before: ClassOutlook,
+    pub after: ClassOutlook,
+    /// The number of buckets that are converted.
+    pub buckets: usize,
+    /// An upper bound on the object bytes that are written again.
+    pub rewrite_bytes: u64,
+    /// The conversion; `null` in a dry run.
+    #[schema(value_type = Option<foreign::Job>)]
+    pub job: Option<Job>,
+}
+
+/// The figures of a class that has the drives to itself, and has filled them.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
+pub struct ClassOutlook {
+    pub class: String,
+    /// The erasure code, `k+m`.
+    pub profile: String,
+    /// The object bytes that fit.
+    pub usable_bytes: u64,
+    pub survives: Survival,
+    /// The estimated annual durability.
+    pub nines: f64,
+    /// The hours from the loss of a drive to the end of its rebuild.
+    pub drive_rebuild_hours: f64,
+    /// The same for the largest enclosure.
+    pub enclosure_rebuild_hours: f64,
 }
 
 /// The intent of a class. A field is `null` if it is not demanded.
@@ -98,9 +185,15 @@ pub struct ClassSuggestion {
     pub class: String,
     /// The wider erasure code.
     pub profile: String,
-    /// An upper bound on the raw bytes that the conversion would free.
+    /// The raw bytes that the conversion would free, estimated from the mean size of objects.
     pub saved_bytes: u64,
-    /// The commands to run. They cover only the first buckets of a class that has many.
+    /// The object bytes that the drives hold with the present profile.
+    #[serde(default)]
+    pub usable_bytes_before: u64,
+    /// The same with the wider one.
+    #[serde(default)]
+    pub usable_bytes_after: u64,
+    /// The commands to run. For a class other than the default, they cover only its first buckets.
     pub commands: Vec<String>,
 }
 

@@ -16,7 +16,7 @@ pub struct Space {
     pub used: u64,
     /// Bytes that are free. Drives on one file system divide its free space among them.
     pub free: u64,
-    /// Bytes of objects that still fit, after parity and the reserve of each drive.
+    /// Bytes of objects of the default class that the placement rules still let clients write.
     pub usable: u64,
     /// The part of `used` that belongs to deleted or moved data and is freed in the background.
     pub reclaimable: u64,

@@ -199,6 +199,15 @@ pub struct Plan {
 /// The state of the cluster before or after a plan.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, ToSchema)]
 pub struct PlanSide {
+    /// The object bytes of the default class that can still be written.
+    #[serde(default)]
+    pub usable: u64,
+    /// The free raw bytes that it cannot fill.
+    #[serde(default)]
+    pub stranded: u64,
+    /// The losses that every object survives.
+    #[serde(default)]
+    pub survives: Option<super::classes::Survival>,
     /// Volumes with two members or more on one drive.
     pub drive_violations: usize,
     /// Volumes with two members or more in one enclosure.

@@ -1,9 +1,8 @@
-//! Finds the classes whose buckets would need less space in a wider class.
+//! Finds the classes whose drives would hold more with a wider profile.
 
-use std::collections::BTreeSet;
-
-use enfilade_core::api::class::Compression;
-use enfilade_gateway::remotes;
+use enfilade_core::api::class::{Class, Compression};
+use enfilade_core::api::level::Level;
+use enfilade_gateway::reencode::space_of;
 use enfilade_placement::Profile;
 use enfilade_placement::intent::overhead;
 
@@ -13,53 +12,86 @@ use crate::model::classes::{ClassInfo, ClassSuggestion};
 /// A suggestion has commands for at most this many buckets.
 const BUCKETS_MAX: usize = 5;
 
-/// A class with less data gets no suggestion. Even an empty volume has a few KiB once it is sealed.
+/// A class with less data counts as empty. Even an empty volume has a few KiB once it is sealed.
 const STORED_MIN: u64 = 1 << 20;
 
-/// Suggests an existing class with the same pool and compression, or else a new one.
+/// The size that is assumed for the objects of an empty class.
+const LARGE: u64 = 64 << 20;
+
+/// Suggests widening the default class, and converting the buckets of the others that hold data.
 pub(super) fn find(review: &ClassReview<'_>, classes: &[ClassInfo]) -> Vec<ClassSuggestion> {
-    let catalog = &review.catalog;
-    let remotes = remotes::all(&review.facts.documents).into_iter();
-    let names = catalog.classes_with_removed().map(|one| one.name.clone());
-    let names = names.chain(remotes.map(|remote| remote.name));
-    let mut taken: BTreeSet<String> = names.map(|name| name.to_ascii_uppercase()).collect();
+    let mut taken = review.taken_names();
     let suggest = |info: &ClassInfo| {
-        let class = catalog.get(&info.name)?;
-        let resources = review.resources(class.pool);
-        let existing = catalog.classes().filter(|other| {
-            (other.pool, other.compression) == (class.pool, class.compression)
-                && resources.improves(class.profile, other.profile)
-        });
-        let existing = existing.min_by(|a, b| overhead(a.profile).total_cmp(&overhead(b.profile)));
-        let (name, profile, mut commands) = match existing {
-            Some(other) => (other.name.clone(), other.profile, Vec::new()),
-            None => {
-                let (profile, name) = (resources.wider(class.profile)?, free_name(&mut taken));
-                let add = add_command(&name, profile, info);
-                (name, profile, vec![add])
-            }
-        };
-        let buckets = info.buckets.iter().take(BUCKETS_MAX);
-        commands.extend(buckets.map(|one| format!("enfilade bucket set {one} --class {name}")));
-        let saving = overhead(class.profile) - overhead(profile);
+        let class = review.catalog.get(&info.name)?;
+        let widens = info.default && Level::new(review.view.level) >= Level::FOURTH;
+        let in_use = info.stored_bytes >= STORED_MIN && !info.buckets.is_empty();
+        if !(widens || in_use) || review.is_degraded() {
+            return None;
+        }
+        let existing = better_class(review, class).filter(|_| !widens);
+        let profile = existing
+            .map(|other| other.profile)
+            .or_else(|| review.widest(class))?;
+        let saved_bytes = saving(review, info.stored_bytes, class.profile, profile)?;
+        review.can_open(class, profile).then_some(())?;
+        let mut commands = Vec::new();
+        if widens {
+            commands.push(format!("enfilade class widen --profile {profile}"));
+        } else {
+            let name = existing.map_or_else(|| taken.next_free(), |other| other.name.clone());
+            commands.extend(
+                existing
+                    .is_none()
+                    .then(|| add_command(&name, profile, info)),
+            );
+            let buckets = info.buckets.iter().take(BUCKETS_MAX);
+            commands.extend(buckets.map(|one| format!("enfilade bucket set {one} --class {name}")));
+        }
         Some(ClassSuggestion {
             class: class.name.clone(),
             profile: profile.to_string(),
-            saved_bytes: (info.stored_bytes as f64 * saving) as u64,
+            saved_bytes,
+            usable_bytes_before: info.usable_bytes,
+            usable_bytes_after: review.empty_rooms(class.pool).capacity(profile).usable,
             commands,
         })
     };
-    let in_use = |info: &&ClassInfo| info.stored_bytes >= STORED_MIN && !info.buckets.is_empty();
-    classes.iter().filter(in_use).filter_map(suggest).collect()
+    classes.iter().filter_map(suggest).collect()
 }
 
-fn free_name(taken: &mut BTreeSet<String>) -> String {
-    let (mut name, mut number) = ("WIDE".to_owned(), 1);
-    while !taken.insert(name.clone()) {
-        number += 1;
-        name = format!("WIDE_{number}");
-    }
-    name
+/// The cheapest existing class with the same pool and compression that improves on `class`.
+fn better_class<'a>(review: &'a ClassReview<'_>, class: &Class) -> Option<&'a Class> {
+    let resources = review.resources(class.pool);
+    let better = review.catalog.classes().filter(|other| {
+        (other.pool, other.compression) == (class.pool, class.compression)
+            && !review.catalog.is_superseded(other)
+            && resources.improves(class.profile, other.profile)
+            && review.objection(class, other.profile).is_none()
+    });
+    better.min_by(|a, b| overhead(a.profile).total_cmp(&overhead(b.profile)))
+}
+
+/// The raw bytes that a conversion of `stored` bytes frees, if the objects have the cluster's mean
+/// size. `None` if such objects would take more space, when they are converted or newly written.
+fn saving(review: &ClassReview<'_>, stored: u64, from: Profile, to: Profile) -> Option<u64> {
+    let usages = review.facts.groups.iter().map(|group| group.usage);
+    let (objects, bytes) = usages.fold((0i64, 0i64), |(objects, bytes), usage| {
+        let more = usage.bytes.saturating_add(usage.older_bytes);
+        (
+            objects + usage.objects + usage.older,
+            bytes.saturating_add(more),
+        )
+    });
+    let mean = bytes
+        .checked_div(objects)
+        .and_then(|mean| u64::try_from(mean).ok());
+    let mean = mean
+        .filter(|_| stored >= STORED_MIN)
+        .unwrap_or(LARGE)
+        .max(1);
+    let ([now, _], [written, moved]) = (space_of(mean, from), space_of(mean, to));
+    let raw = stored as f64 * overhead(from);
+    (written.max(moved) < now).then(|| (raw * (1.0 - moved as f64 / now as f64)) as u64)
 }
 
 /// The command that adds a class like `class`, with another profile.

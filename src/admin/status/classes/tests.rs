@@ -148,12 +148,13 @@ fn growth_leads_to_a_suggestion_that_prefers_an_existing_class() {
     };
     assert_eq!(suggest(6, vec![]), None);
     let grown = suggest(11, vec![]).unwrap();
-    let add = "enfilade class add WIDE --profile 8+3";
+    let add = "enfilade class add WIDE --profile 17+4";
     assert_eq!(
         grown.commands,
         [add, "enfilade bucket set photos --class WIDE"]
     );
-    assert_eq!(grown.saved_bytes, 1 << 19);
+    // 6 MiB become 4 MiB times 21/17.
+    assert_eq!(grown.saved_bytes / (100 << 10), 10);
 
     let mut standard = Class::new(STANDARD, "4+2".parse().unwrap(), PoolId::ANY);
     (standard.intent.nines, standard.compression) = (Some(9), Compression::Zstd);
@@ -175,4 +176,72 @@ fn growth_leads_to_a_suggestion_that_prefers_an_existing_class() {
     };
     let converted = vec![cold.put(), settings.put(BucketId::new(1))];
     assert_eq!(suggest(11, converted), None);
+}
+
+/// A cluster at level 4 whose objects have this mean size.
+fn with_objects(chains: &[&[u32]], mean: i64) -> Facts {
+    let mut facts = cluster(0, []);
+    facts.view.level = enfilade_core::api::level::Level::FOURTH.get();
+    facts.view.topology = sample::topology(chains);
+    store(
+        &mut facts,
+        PoolId::ANY,
+        "4+2",
+        &[1, 4, 7, 10, 13, 16],
+        false,
+    );
+    let mut group = crate::status::tests::group_status(1, 1);
+    (group.usage.objects, group.usage.bytes) = (100, 100 * mean);
+    facts.groups.push(group);
+    facts
+}
+
+#[test]
+fn widening_is_suggested_only_if_space_rises_and_no_tolerance_falls() {
+    let command = |facts: Facts| Some(status(&facts).class_suggestions.pop()?.commands.concat());
+    let widen = |profile| Some(format!("enfilade class widen --profile {profile}"));
+    assert_eq!(command(with_objects(&[&[3; 8]], 1 << 20)), widen("12+4"));
+    assert_eq!(command(with_objects(&[&[3; 8]], 40 << 10)), None);
+    // 4+2 survives a cut of one of three chains, and no cheaper profile does.
+    assert_eq!(
+        command(with_objects(&[&[3; 3], &[3; 3], &[3; 2]], 1 << 20)),
+        None
+    );
+    // The two small enclosures would be full long before the others.
+    assert_eq!(
+        command(with_objects(&[&[9, 9, 9, 9, 9, 9, 2, 2]], 1 << 20)),
+        None
+    );
+
+    let mut degraded = with_objects(&[&[3; 9]], 1 << 20);
+    let first = degraded.view.topology.enclosures.values_mut().next();
+    first.unwrap().state = EnclosureState::Down;
+    store(
+        &mut degraded,
+        PoolId::ANY,
+        "4+2",
+        &[1, 4, 7, 10, 13, 16],
+        false,
+    );
+    assert_eq!(command(degraded), None);
+}
+
+#[test]
+fn a_superseded_class_is_never_suggested_since_its_name_stands_for_the_default() {
+    let class = |name, profile: &str| Class::new(name, profile.parse().unwrap(), PoolId::ANY);
+    let (wide, own) = (class("WIDE", "16+4"), class("OWN", "3+2"));
+    let settings = BucketStorage {
+        class: Some(own.name.clone()),
+        ..BucketStorage::default()
+    };
+    let edits = [
+        wide.put(),
+        wide.make_default(),
+        own.put(),
+        settings.put(BucketId::new(1)),
+    ];
+    let mut facts = cluster(6, edits);
+    store(&mut facts, PoolId::ANY, "3+2", &[1, 3, 5, 7, 9], false);
+    let commands = status(&facts).class_suggestions.pop().unwrap().commands;
+    assert_eq!(commands[1], "enfilade bucket set photos --class WIDE_2");
 }

@@ -3,7 +3,7 @@ mod classes;
 use enfilade_placement::{DriveState, Incarnation, PoolId, Profile, sample};
 
 use super::*;
-use crate::api::heartbeat::Heartbeat;
+use crate::api::heartbeat::{Heartbeat, ShardHeartbeat};
 use crate::api::root::AUTOMATIC_OPEN_VOLUMES;
 
 const TARGET: u64 = 1000;
@@ -17,6 +17,8 @@ struct Model {
     table_is_large: bool,
     created: u64,
     seconds: u64,
+    /// The shards that every enclosure reports.
+    shards: Vec<ShardHeartbeat>,
 }
 
 impl Model {
@@ -35,6 +37,7 @@ impl Model {
             table_is_large: false,
             created: 0,
             seconds: 0,
+            shards: Vec::new(),
         };
         model.resize(enclosures, drives);
         model
@@ -60,7 +63,7 @@ impl Model {
                 incarnation: Incarnation::new(1),
                 enclosure: *id,
                 drives: Vec::new(),
-                shards: Vec::new(),
+                shards: self.shards.clone(),
                 leaves: false,
             };
             (*id, (now, beat))

@@ -177,7 +177,8 @@ impl Pressure {
     async fn measure(store: &Store, marks: Watermarks) -> Result<Option<Self>, JobError> {
         let reports = store.metadata.drive_reports().await?;
         let root = store.view.root();
-        let is_full = space::is_full(&root, &reports);
+        let is_full = (store.view.catalog())
+            .is_some_and(|it| space::is_full_for(&root, &it, it.default_class().kind(), &reports));
         Ok(Fill::of(&root, &reports).map(|fill| Self::new(marks, fill, is_full, &reports)))
     }
 

@@ -177,7 +177,7 @@ fn raw_len(record: &ObjectRecord, catalog: &ClassCatalog) -> u64 {
 }
 
 fn profile_of(catalog: &ClassCatalog, class: &str) -> Profile {
-    let class = catalog.get_with_removed(class);
+    let class = catalog.storing(class);
     class.unwrap_or(catalog.standard()).profile
 }
 

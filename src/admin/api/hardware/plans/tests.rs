@@ -5,7 +5,11 @@ use enfilade_core::api::moves::{Intent, Reason, Stage};
 use enfilade_placement::{Chain, Epoch, IntentId, Profile, VolumeId};
 use hyper::StatusCode;
 
+use enfilade_placement::Volume;
+use enfilade_placement::rebuild::LINK_ASSUMED;
+
 use super::*;
+use crate::status::tally::Tally;
 
 const SHARD: u64 = 1 << 30;
 
@@ -235,7 +239,10 @@ async fn rebuilds_are_estimated_at_the_rate_of_the_drives_that_can_receive_them(
     );
     // No assumption lifts the limit of a drive.
     facts.view.tuning.repair_rate = u64::MAX;
-    let ceiling = facts.view.tuning.pace_ceiling;
+    // Four fragments cross half of the enclosure's link for each that is rebuilt.
+    assert_eq!(durability(&facts).repair_rate, LINK_ASSUMED / 2 / 4);
+    let ceiling = 256 << 20;
+    facts.view.tuning.pace_ceiling = ceiling;
     assert_eq!(durability(&facts).repair_rate, 3 * ceiling);
 }
 

@@ -103,3 +103,29 @@ fn a_volume_is_reopened_only_for_its_own_kind() {
     assert!(matches!(commands[0], RootCommand::OpenVolume { .. }));
     assert_eq!(commands[1..], [RootCommand::ResumeVolume { volume, epoch }]);
 }
+
+#[test]
+fn the_volumes_of_a_superseded_class_stay_open_while_uploads_write_to_them() {
+    let mut model = Model::new(8, 3, AUTOMATIC_OPEN_VOLUMES);
+    let standard = model.catalog.standard().kind();
+    let written = model.view.volumes.values().next().unwrap().clone();
+    let wide = Class::new("WIDE", "12+4".parse().unwrap(), PoolId::ANY);
+    let stored = [wide.put(), wide.make_default()].map(|edit| {
+        let (revision, body) = (1, edit.body.unwrap());
+        (edit.key, crate::api::document::Document { revision, body })
+    });
+    model.catalog = ClassCatalog::new(&stored.into_iter().collect(), standard.profile);
+    let is_open = |model: &Model, kind| of_kind(&model.view, kind).next().is_some();
+    for bytes in 1..5 {
+        model.shards = vec![ShardHeartbeat {
+            volume: written.id,
+            member: 0,
+            epoch: written.epoch,
+            bytes,
+        }];
+        model.run(50);
+        assert!(is_open(&model, standard) && is_open(&model, wide.kind()));
+    }
+    model.run(20);
+    assert!(!is_open(&model, standard) && is_open(&model, wide.kind()));
+}
