@@ -54,6 +54,8 @@ items! {
     Tls 25 [],
     // Actions.
     Grow 25 [],
+    GrowUnequally 35 [],
+    Widen 15 [],
     Drain 30 [],
     Split 40 [],
     MoveReplica 25 [],
@@ -177,9 +179,13 @@ impl Plan {
         if items.contains(&Item::RaiseLevel) || items.contains(&Item::SmallDrives) {
             items.retain(|item| !TRANSFERS.contains(item));
         }
-        // A rollback needs room for its copies.
+        // A rollback and a conversion need room for their copies.
         if items.contains(&Item::SmallDrives) {
             items.remove(&Item::UndoSync);
+            items.remove(&Item::Widen);
+        }
+        if !items.contains(&Item::Grow) {
+            items.remove(&Item::GrowUnequally);
         }
         // Tiers and TLS are set up before the upgrade, at a level that lacks these.
         if items.contains(&Item::RaiseLevel) {
@@ -193,17 +199,24 @@ impl Plan {
         let parity = 1 + u8::from(draw(seed, "parity") < 25);
         let data = 2 + u8::from(items.contains(&Item::WideProfile));
         let spare = items.contains(&Item::MoveReplica) || draw(seed, "spare") < 33;
+        let widens = u8::from(items.contains(&Item::Widen));
         Self {
             seed,
             items,
             profile: (data, parity),
-            enclosures: data + parity + u8::from(spare),
+            enclosures: data + widens + parity + u8::from(spare),
             is_long: seed % 20 == 19,
         }
     }
 
     pub(crate) fn has(&self, item: Item) -> bool {
         self.items.contains(&item)
+    }
+
+    /// The profile of the default class at the end.
+    pub(crate) fn last_profile(&self) -> (u8, u8) {
+        let (k, m) = self.profile;
+        (k + u8::from(self.has(Item::Widen)), m)
     }
 
     /// Whether the metadata is restored.

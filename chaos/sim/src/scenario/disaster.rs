@@ -25,7 +25,8 @@ use crate::world::{Host, files, machine};
 const UNSAVED_MAX: Duration = Duration::from_secs(15);
 
 /// The time that a verdict reports is at most this old, since idle groups save less often. Damaged
-/// replicas can confirm only an earlier one for a group that lacks writes.
+/// replicas can confirm only an earlier one for a group that lacks writes, or has one intact
+/// replica: a single clock is not believed over another.
 const REPORTED_MAX: Duration = Duration::from_secs(45);
 
 /// An object of this size has a blob, which proves its write once the drives have its mark.
@@ -51,13 +52,14 @@ impl Scenario {
         let (changes, struck) = join(writers, self.strike()).await;
         let (time, groups) = struck?;
         let changes = Changes::from_iter(changes.into_iter().flatten());
-        let (first, gone) = self.destroy(&groups)?;
+        let (first, gone, is_damaged) = self.destroy(&groups)?;
         self.roll_forward(first).await?;
         let mut hosts = self.hosts();
         hosts.retain(|host| !gone.contains(host));
         self.start_restored(first, &hosts).await?;
         let verdict = self.finish_without(&gone).await?;
-        self.check_changes(&changes, time, &verdict).await?;
+        self.check_changes(&changes, (time, is_damaged), &verdict)
+            .await?;
         self.within(30, async || self.read_all(Host::GATEWAY).await)
             .await?;
         for host in gone {
@@ -123,9 +125,9 @@ impl Scenario {
     }
 
     /// Removes the stores, takes up to m enclosures away, and damages the files of others. Each
-    /// group keeps the files of one replica. Returns the root group's, and the enclosures that are
-    /// gone.
-    fn destroy(&self, groups: &[Value]) -> Result<(Host, Vec<Host>)> {
+    /// group keeps the files of one replica. Returns the root group's, the enclosures that are
+    /// gone, and whether a group has one intact replica beside a damaged one.
+    fn destroy(&self, groups: &[Value]) -> Result<(Host, Vec<Host>, bool)> {
         let mut hosts = self.enclosures.borrow().clone();
         hosts.shuffle(&mut *self.dice());
         let survivor = self.chance(25).then(|| self.pick(&hosts));
@@ -153,8 +155,16 @@ impl Scenario {
         let what =
             format_args!("{gone:?} are gone, {intact:?} intact, and {survivor:?} has a store");
         self.occur(Item::Disaster, what);
+        let is_damaged = voters.iter().any(|voters| {
+            let count = |hosts: &[Host]| voters.iter().filter(|it| hosts.contains(it)).count();
+            count(&intact) == 1 && count(&gone) + 1 < voters.len()
+        });
         let first = intact.into_iter().find(|host| voters[0].contains(host));
-        Ok((first.context("the root group has no voter")?, gone))
+        Ok((
+            first.context("the root group has no voter")?,
+            gone,
+            is_damaged,
+        ))
     }
 
     fn damage_files(&self, folder: &std::path::Path) -> Result<()> {
@@ -190,7 +200,10 @@ impl Scenario {
         }
         let judged = async || {
             let state = ADMIN.get("restore").await?;
-            let absent = self.agenda.borrow().lost.len() + 2 * gone.len();
+            let drives = gone
+                .iter()
+                .map(|host| self.world.process(*host).drives.len());
+            let absent = self.agenda.borrow().lost.len() + drives.sum::<usize>();
             let silent = state["drives"].as_u64().zip(state["drives_told"].as_u64());
             let have_told = silent.is_some_and(|(all, told)| all <= told + absent as u64);
             ensure!(
@@ -228,14 +241,14 @@ impl Scenario {
     async fn check_changes(
         &self,
         changes: &Changes,
-        struck: SystemTime,
+        (struck, is_damaged): (SystemTime, bool),
         verdict: &Value,
     ) -> Result<()> {
         let reported = verdict["time"]
             .as_u64()
             .map(|seconds| UNIX_EPOCH + Duration::from_secs(seconds));
         let mut losses = verdict["losses"].as_array().into_iter().flatten();
-        let is_damaged = losses.any(|loss| loss["to_time"].is_u64());
+        let is_damaged = is_damaged || losses.any(|loss| loss["to_time"].is_u64());
         let is_recent = |time| is_damaged || struck - REPORTED_MAX < time;
         ensure!(
             reported.is_none_or(|time| is_recent(time) && time <= struck),

@@ -184,7 +184,7 @@ impl Scenario {
         let led = shelves.iter().find(|it| prefers_leader && leader == it.0.0);
         let (host, drives) = led.unwrap_or(&shelves[0]).clone();
         let others = shelves.iter().map(|it| it.1.len()).sum::<usize>() - drives.len();
-        let (k, m) = self.plan.profile;
+        let (k, m) = self.plan.last_profile();
         let Some(drive) = drives.first().filter(|_| others >= usize::from(k + m)) else {
             // A write needs a drive for each fragment.
             return Ok((Host::OPERATOR, async {}.boxed_local()));

@@ -17,6 +17,7 @@ mod settle;
 mod setup;
 mod transfers;
 mod undo;
+mod widening;
 mod workload;
 
 use std::cell::{Cell, RefCell, RefMut};
@@ -158,6 +159,7 @@ impl Scenario {
             self.world.calm().await;
         }
         self.settle().await?;
+        self.check_widened().await?;
         self.check_fragments().await?;
         self.lose_second_drive().await?;
         self.drain_during_bad_reads().await?;

@@ -22,7 +22,13 @@ use crate::world::drive::SimDrive;
 use crate::world::{Host, trace};
 
 /// The actions that happen once, and those that the operator repeats.
-const ONCE: [Item; 4] = [Item::Grow, Item::Drain, Item::RaiseLevel, Item::Import];
+const ONCE: [Item; 5] = [
+    Item::Grow,
+    Item::Drain,
+    Item::RaiseLevel,
+    Item::Import,
+    Item::Widen,
+];
 const REPEATED: [Item; 8] = [
     Item::Split,
     Item::MoveReplica,
@@ -177,6 +183,7 @@ impl Scenario {
         let what = match action {
             Item::Grow => self.grow().await?,
             Item::Drain => self.drain(admin).await?,
+            Item::Widen => self.widen(admin).await?["after"].to_string(),
             Item::RaiseLevel => self.raise_level(admin).await?,
             Item::Import => self.import(admin).await?,
             Item::Split => self.split(admin, bucket).await?,
@@ -208,12 +215,15 @@ impl Scenario {
         let host = Host(self.plan.enclosures + 1);
         self.add_host(host).await?;
         self.enclosures.borrow_mut().push(host);
+        if self.plan.has(Item::GrowUnequally) {
+            trace::mark(Item::GrowUnequally);
+        }
         Ok(host.to_string())
     }
 
     /// Drains the last of the first enclosures if the others suffice, or else one of its drives.
     async fn drain(&self, admin: Admin) -> Result<String> {
-        let (last, (k, m)) = (self.plan.enclosures, self.plan.profile);
+        let (last, (k, m)) = (self.plan.enclosures, self.plan.last_profile());
         let drives = &self.world.process(Host(last)).drives;
         let victims = self.agenda.borrow().victims.clone();
         let drive = drives

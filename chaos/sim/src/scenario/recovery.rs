@@ -133,6 +133,16 @@ impl Scenario {
             self.take_over(ADMIN, &TIERS).await?;
             self.repair_tiers(ADMIN, &TIERS).await?;
         }
+        // The data that a restore keeps for a week can fill a small drive.
+        let status = ADMIN.get("status").await.unwrap_or_default();
+        if self.plan.has(Item::SmallDrives) && status["drives"]["by_state"]["full"].is_u64() {
+            let discard = async || {
+                ADMIN
+                    .post("restore/finish", json!({"discard_newer": true}))
+                    .await
+            };
+            self.until("the kept data is discarded", discard).await?;
+        }
         self.rest().await?;
         self.audit(Host::GATEWAY).await
     }

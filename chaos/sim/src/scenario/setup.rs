@@ -150,12 +150,15 @@ impl Scenario {
 
     /// Adds an enclosure to the first cluster, or its gateway.
     pub(super) async fn add_host(&self, host: Host) -> Result<()> {
+        let is_larger = self.plan.has(Item::GrowUnequally) && host.0 == self.plan.enclosures + 1;
+        let factor = 1 + u16::from(is_larger);
         let hardware = Hardware {
-            drives: if host == Host::GATEWAY { 0 } else { 2 },
-            capacity: match self.plan.has(Item::SmallDrives) {
-                true => SMALL_DRIVE_BYTES,
-                false => DRIVE_BYTES,
-            },
+            drives: if host == Host::GATEWAY { 0 } else { 2 * factor },
+            capacity: u64::from(factor)
+                * match self.plan.has(Item::SmallDrives) {
+                    true => SMALL_DRIVE_BYTES,
+                    false => DRIVE_BYTES,
+                },
             has_gateway: GATEWAYS.contains(&host),
             is_tidy: self.plan.has(Item::EarlyOrphans),
         };
