@@ -26,7 +26,9 @@ export async function addEnclosure(status, { signal, refresh }) {
     const change = {
       request,
       title: `Add an enclosure with ${plural(request.drives, "drive")} to chain ${request.chain}`,
-      effect: "The enclosure takes new writes at once, and receives its share of the data later.",
+      effect:
+        "The enclosure receives its share of the data in the background. " +
+        "A full cluster takes writes again once data has moved.",
       submit: "Add enclosure",
       apply: async () => (conclude = await apply(request, after)),
     };

@@ -2,16 +2,19 @@
 // display.
 
 import { h } from "../lib/dom.js";
-import { capitalized } from "../lib/format.js";
+import { capitalized, plural } from "../lib/format.js";
 import { href } from "../lib/router.js";
 import { badge, prose } from "../lib/ui.js";
 
 /** @import { Tone } from "../lib/ui.js" */
+/** @import { StorageClass, Suggestion } from "../pages/classes.js" */
 
 /**
  * @typedef {{used: number, free: number, usable: number, reclaimable: number}} Space
  * @typedef {{id: number, closed: boolean, enclosures: number[]}} Chain
  * @typedef {{nines: number}} Durability
+ * @typedef {{drives: number, enclosures: number, chain_cut: boolean}} Survival
+ * @typedef {{bytes: number, enclosures: number[], remedy: string}} Stranded
  * @typedef {{drive: string | null, enclosure: number | null, shards: number}} Drain
  * @typedef {{drive: string, enclosure?: never} | {enclosure: number, drive?: never}} Subject
  */
@@ -26,6 +29,10 @@ import { badge, prose } from "../lib/ui.js";
  * @property {string} profile
  * @property {{m: number, f: number}} tolerance
  * @property {{m: number, f: number} | null} tolerance_left
+ * @property {Survival | null} [survives]
+ * @property {Stranded | null} [stranded]
+ * @property {StorageClass[]} [classes]
+ * @property {Suggestion[]} [class_suggestions]
  * @property {Chain[]} chains
  * @property {Enclosure[]} enclosures
  * @property {{total: number, absent: number, by_state: Record<string, number>}} drives
@@ -213,6 +220,15 @@ export function byBay(a, b) {
 /** @param {Durability} durability */
 export function nines({ nines }) {
   return `${nines.toFixed(2)} nines`;
+}
+
+/**
+ * The losses that leave every object readable. Each applies by itself.
+ * @param {Survival} survival
+ */
+export function losses({ drives, enclosures, chain_cut }) {
+  const cut = chain_cut ? ", or a cut chain" : "";
+  return `${plural(drives, "drive")} or ${plural(enclosures, "enclosure")}${cut}`;
 }
 
 /** @param {string} id */

@@ -6,13 +6,14 @@ import { bytes, count, percent, plural, rate } from "../lib/format.js";
 import { poll } from "../lib/poll.js";
 import { href } from "../lib/router.js";
 import { badge, banner, card, loading, pageHeader, progress, statistic } from "../lib/ui.js";
+import { suggestionCard } from "../pages/classes.js";
 import { chart } from "./chart.js";
 import { fillOf, fillTone, linked, nines } from "./model.js";
 import { movement, volumes } from "./repairs.js";
 
 /** @import { Page } from "../lib/router.js" */
 /** @import { ChartOptions } from "./chart.js" */
-/** @import { Space, Status } from "./model.js" */
+/** @import { Space, Status, Stranded } from "./model.js" */
 
 /**
  * @typedef {object} Sample
@@ -68,7 +69,8 @@ export function render(page) {
   poll(page, async () => {
     /** @type {Status} */
     const status = await get("/status", page.signal);
-    patch(top, header(status), findings(status), status.metadata && statistics(status));
+    const advice = status.class_suggestions?.map(suggestionCard);
+    patch(top, header(status), findings(status), status.metadata && statistics(status), advice);
     if (!status.metadata) return patch(work);
     const moves = await get("/moves", page.signal);
     const actions = h("a", { href: href(["jobs"]) }, "Details");
@@ -85,14 +87,15 @@ export function render(page) {
 }
 
 /** @param {Status} status */
-function header({ healthy, metadata, cluster, profile }) {
+function header({ healthy, metadata, cluster, profile, classes }) {
+  const code = classes?.find((one) => one.default)?.profile ?? profile;
   const health = healthy ? badge("Healthy", "good") : badge("Unhealthy", "bad");
-  const description = metadata && `Cluster ${cluster} · erasure code ${profile}`;
+  const description = metadata && `Cluster ${cluster} · erasure code ${code}`;
   return pageHeader(["Overview ", health], description);
 }
 
 /** @param {Status} status */
-function findings({ reasons, warnings }) {
+function findings({ reasons, warnings, stranded }) {
   /** @param {string[]} texts */
   const list = (texts) =>
     h("ul", { class: "findings" }, texts.map((text) => h("li", null, linked(text))));
@@ -103,15 +106,23 @@ function findings({ reasons, warnings }) {
     reasons.length > 0 && h("div", { key: "reasons" }, banner("bad", total, list(reasons))),
     warnings.length > 0 &&
       h("div", { key: "warnings" }, banner("warn", h("details", null, summary, list(warnings)))),
+    stranded && h("div", { key: "stranded" }, strandedBanner(stranded)),
   ];
+}
+
+/** @param {Stranded} stranded */
+function strandedBanner({ bytes: size, enclosures, remedy }) {
+  const noun = enclosures.length === 1 ? "enclosure" : "enclosures";
+  const place = enclosures.length > 0 ? ` in ${noun} ${enclosures.join(", ")}` : "";
+  const text = `${bytes(size)} of free space${place} cannot be written. `;
+  return banner("info", h("strong", null, "Stranded: "), text, linked(`${remedy}.`));
 }
 
 /** @param {Status} status */
 function statistics(status) {
-  const { space, drives, enclosures, tolerance } = status;
+  const { space, drives, enclosures } = status;
   const fill = fillOf(space);
   const up = enclosures.filter(({ state }) => state === "up").length;
-  const left = status.tolerance_left ?? tolerance;
   return h(
     "div",
     { class: "statistics", key: "statistics" },
@@ -126,11 +137,21 @@ function statistics(status) {
       [count(drives.by_state.healthy ?? 0), h("span", null, ` of ${count(drives.total)}`)],
       h("a", { href: href(["chains"]) }, `${up} of ${plural(enclosures.length, "enclosure")} up`),
     ),
-    statistic(
-      "Drive losses tolerated",
-      [left.m, h("span", null, ` of ${tolerance.m}`)],
-      `Metadata replica losses: ${left.f} of ${tolerance.f}`,
-    ),
+    toleranceStatistic(status),
     statistic("Durability", nines(status.durability), "Estimated for one year"),
   );
+}
+
+/** @param {Status} status */
+function toleranceStatistic({ survives, tolerance, tolerance_left }) {
+  const left = tolerance_left ?? tolerance;
+  const replicas = `Metadata replica losses: ${left.f} of ${tolerance.f}`;
+  if (!survives) {
+    const drives = [left.m, h("span", null, ` of ${tolerance.m}`)];
+    return statistic("Drive losses tolerated", drives, replicas);
+  }
+  const enclosures = h("span", null, ` or ${plural(survives.enclosures, "enclosure")}`);
+  const cut = survives.chain_cut ? "Or any one cut chain" : "A cut chain is not tolerated";
+  const note = [cut, h("br"), replicas];
+  return statistic("May lose", [plural(survives.drives, "drive"), enclosures], note);
 }

@@ -3,14 +3,17 @@
 import { post, readOnly } from "../lib/api.js";
 import { formDialog } from "../lib/dialog.js";
 import { h } from "../lib/dom.js";
-import { bytes, capitalized, count, duration, percent, plural } from "../lib/format.js";
+import { NONE, bytes, capitalized, count, duration, percent, plural } from "../lib/format.js";
 import { banner } from "../lib/ui.js";
-import { nines } from "./model.js";
+import { losses, nines } from "./model.js";
 
-/** @import { Durability } from "./model.js" */
+/** @import { Durability, Survival } from "./model.js" */
 
 /**
  * @typedef {object} Side
+ * @property {number} [usable]
+ * @property {number} [stranded]
+ * @property {Survival | null} [survives]
  * @property {number} drive_violations
  * @property {number} enclosure_violations
  * @property {number} chain_violations
@@ -36,6 +39,9 @@ import { nines } from "./model.js";
 
 /** @type {[string, (side: Side) => string][]} */
 const COMPARISONS = [
+  ["Usable space", (side) => bytes(side.usable)],
+  ["May lose", (side) => (side.survives ? losses(side.survives) : NONE)],
+  ["Stranded raw space", (side) => bytes(side.stranded)],
   ["Fullest drive", (side) => percent(side.fullest / 1e6)],
   ["Emptiest drive", (side) => percent(side.emptiest / 1e6)],
   ["Durability", (side) => nines(side.durability)],
@@ -67,8 +73,8 @@ export async function confirmPlan({ kind, request, title, effect, submit, apply 
     intro: [
       h("p", { class: "muted" }, effect),
       problems(plan),
-      figures(plan),
       comparison(plan),
+      figures(plan),
       forbidden && banner("info", "Applying this plan requires the admin:Write permission."),
     ],
     fields: [],
@@ -108,6 +114,7 @@ function figures(plan) {
 function comparison({ before, after }) {
   const rows = COMPARISONS.map(([name, show]) => {
     const [old, next] = [show(before), show(after)];
+    if (old === NONE && next === NONE) return null;
     return h(
       "tr",
       null,

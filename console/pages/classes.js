@@ -48,6 +48,7 @@ import { badges, notApplied, numberOrNull, rowButton } from "./common.js";
  * @property {string[]} notes
  * @property {string[]} buckets
  * @property {boolean} removed
+ * @property {boolean} [default] Whether it stores the buckets that name no class.
  */
 
 /**
@@ -64,6 +65,8 @@ import { badges, notApplied, numberOrNull, rowButton } from "./common.js";
  * @property {string} class
  * @property {string} profile
  * @property {number} saved_bytes
+ * @property {number} [usable_bytes_before]
+ * @property {number} [usable_bytes_after]
  * @property {string[]} commands
  */
 
@@ -154,10 +157,14 @@ function problems({ name, writable, removed, problems }) {
 }
 
 /** @param {Suggestion} suggestion */
-function suggestionCard({ class: name, profile, saved_bytes: saved, commands }) {
+export function suggestionCard(suggestion) {
+  const { class: name, profile, saved_bytes: saved, commands } = suggestion;
+  const { usable_bytes_before: before, usable_bytes_after: after } = suggestion;
+  const gain = after ? ` from ${bytes(before)} to ${bytes(after)}` : "";
+  const freed = saved > 0 ? `, and free about ${bytes(saved)}` : "";
   const text =
-    `Profile ${profile} would store the data of class ${name} in up to ${bytes(saved)} less ` +
-    "space, with at least the same protection. To convert its buckets, run:";
+    `Profile ${profile} would raise the usable space of class ${name}${gain}${freed}, ` +
+    "with at least the same tolerance. To convert its buckets, run:";
   const title = `A wider class would save space in ${name}`;
   return card({ title }, h("p", null, text), copyable(commands.join("\n"), "commands"));
 }
@@ -188,11 +195,16 @@ function classColumns(refresh) {
   /** @param {StorageClass} one */
   const name = (one) => {
     const onclick = () => dialog({ title: `Class ${one.name}`, wide: true }, details(one));
-    return h("button", { type: "button", class: "link", onclick }, one.name);
+    const mark = one.name === STANDARD ? "Default" : `Default; clients see ${STANDARD}`;
+    const link = h("button", { type: "button", class: "link", onclick }, one.name);
+    return [link, one.default && [" ", badge(mark, "info")]];
   };
   /** @param {StorageClass} one */
   const buttons = (one) => {
-    const fixed = readOnly() || (one.name === STANDARD && "This class is built in");
+    const fixed =
+      readOnly() ||
+      (one.name === STANDARD && "This class is built in") ||
+      (one.default === true && "This is the default class");
     return [
       rowButton("Edit", `class ${one.name}`, readOnly(), () => edit(one).then(refresh)),
       rowButton("Remove", `class ${one.name}`, fixed, () => remove(one.name).then(refresh)),

@@ -5,7 +5,7 @@ import { confirmDialog, formDialog } from "../lib/dialog.js";
 import { h, patch } from "../lib/dom.js";
 import { bytes, capitalized, plural } from "../lib/format.js";
 import { banner, errorBanner, facts, progress } from "../lib/ui.js";
-import { listClasses } from "./classes.js";
+import { STANDARD, listClasses } from "./classes.js";
 import { notApplied } from "./common.js";
 
 /** @typedef {{class: string, all: boolean}} Change */
@@ -32,11 +32,13 @@ import { notApplied } from "./common.js";
  */
 export async function changeClass(bucket, current) {
   const classes = await listClasses();
+  const fallback = classes.find((one) => one.default);
   /** @type {[string, string][]} */
-  const options = classes.map(({ name, profile, pool }) => [
-    name,
-    `${name} (${profile}${pool === null ? "" : ` on ${pool}`})`,
-  ]);
+  const options = classes.map((one) => {
+    // The default class stores the objects that name STANDARD.
+    const { profile, pool } = one.name === STANDARD ? (fallback ?? one) : one;
+    return [one.name, `${one.name} (${profile}${pool === null ? "" : ` on ${pool}`})`];
+  });
   /** @type {string | null} */
   let job = null;
   await formDialog({
