@@ -58,7 +58,8 @@ def verify(s3, bucket, keys, storage_class):
     for key in keys:
         response = s3.get_object(Bucket=bucket, Key=key)
         assert response["Body"].read() == content(key), key
-        assert response["StorageClass"] == storage_class, key
+        # S3 omits the header for STANDARD.
+        assert response.get("StorageClass", "STANDARD") == storage_class, key
 
 
 def holders(server):
@@ -83,6 +84,11 @@ def warns(server, text):
     return any(text in warning for warning in query(server, "status")["warnings"])
 
 
+def suggested(server):
+    suggestions = query(server, "status")["class_suggestions"]
+    return [command for one in suggestions for command in one["commands"]]
+
+
 def test_growth_makes_an_intent_possible_and_leads_to_a_suggestion(tmp_path):
     with start(tmp_path, 8, 1) as server:
         s3 = server.client("s3")
@@ -95,23 +101,25 @@ def test_growth_makes_an_intent_possible_and_leads_to_a_suggestion(tmp_path):
         contradiction = "class add A --profile 4+2 --survive-enclosures 3"
         assert "on any hardware" in refusal(server, contradiction)
         assert "expected a ratio" in refusal(server, "class add A --max-overhead nan")
-        assert query(server, "status")["class_suggestions"] == []
+        cluster.wait_for(lambda: suggested(server) == ["enfilade class widen --profile 6+2"])
 
         for _ in range(3):
             server.admin("enclosure", "add")
-        cluster.wait_for(lambda: query(server, "status")["class_suggestions"])
+        command = "enfilade class widen --profile 9+2"
+        cluster.wait_for(lambda: suggested(server) == [command])
         assert query(server, f"{safe} --dry-run")["profile"] == "8+3"
         assert definitions(server) == before
 
-        commands = query(server, "status")["class_suggestions"][0]["commands"]
-        assert all(command in server.admin("status") for command in commands)
-        assert commands[0] == "enfilade class add WIDE --profile 8+3"
-        server.admin(*commands[0].split()[1:])
-        server.admin(*commands[1].split()[1:], "--wait")
-        verify(s3, "photos", keys, "WIDE")
-        assert query(server, "status")["class_suggestions"] == []
+        assert command in server.admin("status")
+        server.admin(*command.split()[1:], "--wait")
+        verify(s3, "photos", keys, "STANDARD")
+        for key in keys:
+            (copy,) = query(server, f"object where photos/{key}")["copies"]
+            assert copy["location"].startswith("9+2 in volume"), copy
+        assert query(server, "class show WIDE")["default"]
+        assert suggested(server) == []
 
-        server.admin("class", "set", "WIDE", "--survive-enclosures", "3")
+        server.admin("class", "set", "WIDE", "--survive-enclosures", "2")
         server.admin("enclosure", "drain", "11", "--force")
         assert warns(server, "class WIDE no longer meets its intent")
         assert "BELOW INTENT" in server.admin("status")
@@ -119,6 +127,27 @@ def test_growth_makes_an_intent_possible_and_leads_to_a_suggestion(tmp_path):
             metrics = response.read().decode()
         assert 'enfilade_class_intent_met{class="WIDE"} 0' in metrics
         assert 'enfilade_class_writable{class="WIDE"} 1' in metrics
+
+
+def test_the_suggestion_for_another_class_converts_its_buckets(tmp_path):
+    with start(tmp_path, 6, 1) as server:
+        s3 = server.client("s3")
+        s3.create_bucket(Bucket="photos")
+        query(server, "class add NARROW --profile 2+2 --compression zstd")
+        query(server, "bucket set photos --class NARROW --wait")
+        assert suggested(server) == []
+        server.refresh()
+        keys = write(s3, "photos", 4)
+        commands = [
+            "enfilade class add WIDE --profile 4+2 --compression zstd",
+            "enfilade bucket set photos --class WIDE",
+        ]
+        cluster.wait_for(lambda: suggested(server) == commands)
+        assert all(command in server.admin("status") for command in commands)
+        server.admin(*commands[0].split()[1:])
+        server.admin(*commands[1].split()[1:], "--wait")
+        verify(s3, "photos", keys, "WIDE")
+        assert suggested(server) == []
 
 
 def test_the_data_of_a_pool_stays_on_its_drives(tmp_path):

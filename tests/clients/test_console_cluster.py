@@ -56,6 +56,7 @@ def test_login_survives_a_reload_and_ends_with_signing_out(console):
     expect(page.get_by_role("heading", level=1)).to_have_text("Overview Healthy")
     page.reload()
     expect(page.get_by_role("region", name="Healthy drives")).to_contain_text("enclosures up")
+    expect(page.get_by_role("region", name="May lose")).to_contain_text("2 drives or 2 enclosures")
     expect(page.get_by_role("img", name="Throughput over time")).to_be_visible()
     console.screenshot("overview")
 
@@ -91,6 +92,9 @@ def test_growth_and_drain_show_their_plan_first(console, server):
     page.get_by_label("Capacity of each drive").fill("256MiB")
     button(page, "Show plan").click()
     expect(page.get_by_role("table", name="Plan")).to_contain_text("Durability")
+    rows = console.rows("Plan")
+    expect(rows.nth(0)).to_have_text(re.compile(r"Usable space[\d.]+ GiB[\d.]+ GiB"))
+    expect(rows.nth(1)).to_have_text("May lose" + "2 drives or 2 enclosures" * 2)
     console.screenshot("growth-plan")
     assert len(query(server, "enclosure", "list")) == before
 
@@ -214,6 +218,40 @@ def mock_cluster(console, chains, length):
     for name, response in {"status": status, "drives": drives, "moves": moves}.items():
         console.mock(f"**/admin/v1/{name}", response)
     return status, drives, moves
+
+
+def test_the_overview_shows_the_default_class_stranded_space_and_a_suggestion(console):
+    status, _, _ = mock_cluster(console, chains=1, length=2)
+    (standard,) = status["classes"]
+    status["classes"] = [
+        standard | {"default": False},
+        standard | {"name": "WIDE", "profile": "12+4"},
+    ]
+    status["survives"] = {"drives": 4, "enclosures": 1, "chain_cut": True}
+    status["stranded"] = {"bytes": 2 * TIB, "enclosures": [1, 2], "remedy": f"add {MARKUP}"}
+    command = "enfilade class widen --profile 20+4"
+    suggestion = {"class": "WIDE", "profile": "20+4", "saved_bytes": 0, "commands": [command]}
+    suggestion |= {"usable_bytes_before": 9 * TIB, "usable_bytes_after": 10 * TIB}
+    status["class_suggestions"] = [suggestion]
+    page = console.login()
+    expect(page.get_by_text("erasure code 12+4")).to_be_visible()
+    tolerance = page.get_by_role("region", name="May lose")
+    expect(tolerance).to_contain_text("4 drives or 1 enclosureOr any one cut chain")
+    stranded = page.get_by_role("status").filter(has_text="Stranded")
+    expect(stranded).to_contain_text(
+        f"2 TiB of free space in enclosures 1, 2 cannot be written. Add {MARKUP}."
+    )
+    advice = page.get_by_role("region", name="A wider class would save space in WIDE")
+    expect(advice).to_contain_text("from 9 TiB to 10 TiB, with at least the same tolerance")
+    expect(advice).to_contain_text(command)
+    console.screenshot("overview-stranded")
+
+    # An older server omits these fields.
+    for field in ("survives", "stranded", "classes", "class_suggestions"):
+        del status[field]
+    expect(page.get_by_role("region", name="Drive losses tolerated")).to_be_visible()
+    expect(page.get_by_text("erasure code 4+2")).to_be_visible()
+    expect(stranded.or_(advice)).to_have_count(0)
 
 
 def test_200_enclosures_can_be_searched_and_walked_by_keyboard(console):

@@ -112,6 +112,7 @@ def test_problems_and_suggestions_are_shown_as_text(console, server):
     catalog["classes"][-1] |= {"meets_intent": False, "problems": ["no longer meets its intent"]}
     commands = ["enfilade class add WIDER --profile 8+3", f"enfilade bucket set {MARKUP}"]
     suggestion = {"class": "STANDARD", "profile": "8+3", "saved_bytes": 3 << 40}
+    suggestion |= {"usable_bytes_before": 20 << 40, "usable_bytes_after": 24 << 40}
     catalog["suggestions"] = [suggestion | {"commands": commands}]
     console.mock("**/admin/v1/classes", catalog)
     console.login()
@@ -119,9 +120,24 @@ def test_problems_and_suggestions_are_shown_as_text(console, server):
     expect(page.get_by_role("alert")).to_have_text(f"Class STANDARD cannot take writes: {MARKUP}")
     expect(console.rows("Classes")).to_contain_text(["Not writable", "Below intent"])
     advice = region(page, "A wider class would save space in STANDARD")
-    expect(advice).to_contain_text("up to 3 TiB less space")
+    expect(advice).to_contain_text("from 20 TiB to 24 TiB, and free about 3 TiB")
     expect(advice).to_contain_text(commands[1])
     console.screenshot("classes-problems")
+
+
+def test_the_default_class_is_marked_and_cannot_be_removed(console, server):
+    console.login()
+    page = console.open("#/classes")
+    marked = console.rows("Classes").filter(has_text="Default")
+    expect(marked).to_contain_text("STANDARD Default")
+
+    catalog = shown(server, "class", "list")
+    for one in catalog["classes"]:
+        one["default"] = one["name"] == "WIDE"
+    console.mock("**/admin/v1/classes", catalog)
+    page.reload()
+    expect(marked).to_contain_text("WIDE Default; clients see STANDARD")
+    expect(console.button("Remove class WIDE")).to_be_disabled()
 
 
 def test_a_bucket_is_compressed_measured_and_converted(console, server, s3, bucket):

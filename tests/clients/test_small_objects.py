@@ -158,6 +158,24 @@ def test_the_age_and_the_bucket_select_the_objects(server, s3):
         verify(s3, version)
 
 
+def test_a_cold_object_with_the_shortened_code_gets_the_full_one(server, s3):
+    body = random.Random(0).randbytes(2 * INLINE_MAX)
+    s3.create_bucket(Bucket=BUCKET)
+    s3.put_object(Bucket=BUCKET, Key="key", Body=body)
+
+    def overhead():
+        (row,) = query(server, "bucket", "du", BUCKET)["classes"]
+        return row["raw_bytes"] / len(body)
+
+    move = ("meta", "move-inline", "--days", "0")
+    assert overhead() == 3
+    assert query(server, *move, "--dry-run")["objects"] == 1
+    assert query(server, *move, "--wait")["objects"] == 1
+    assert overhead() == 1.5
+    assert query(server, *move, "--dry-run")["objects"] == 0
+    assert s3.get_object(Bucket=BUCKET, Key="key")["Body"].read() == body
+
+
 def test_extents_lists_the_moved_last_part_of_an_object_with_many_parts(server, s3):
     """The locations of more than 64 parts are stored outside the record."""
     s3.create_bucket(Bucket=BUCKET)
