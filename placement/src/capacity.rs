@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::choose::FILL_LIMIT_PERCENT;
 use crate::ids::{ChainId, DriveId, EnclosureId};
-use crate::intent::{ClassIntent, Resources, SAVING_MIN, overhead};
+use crate::intent::{ClassHardware, ClassIntent, SAVING_MIN, overhead};
 use crate::profile::Profile;
 use crate::tolerance::{MemberCounts, Tolerance};
 use crate::topology::{Drive, EnclosureState, Topology};
@@ -161,10 +161,10 @@ impl Rooms {
     }
 
     /// The profile that makes the most of these drives usable, among those that
-    /// [improve](Resources::improves) on `current`, meet `intent`, and survive all that it does.
+    /// [improve](ClassHardware::improves) on `current`, meet `intent`, and survive all it does.
     pub fn widest(
         &self,
-        resources: &Resources,
+        resources: &ClassHardware,
         current: Profile,
         intent: &ClassIntent,
     ) -> Option<Profile> {

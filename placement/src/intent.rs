@@ -3,10 +3,13 @@
 //! An object is lost with its fragments or with its metadata, so the replicas of the metadata bound
 //! the protection of every class (PROTOCOLS 1). Enclosures are assumed to fail independently.
 
+mod resources;
+
 use std::cmp::Reverse;
 
 use serde::{Deserialize, Serialize};
 
+pub use self::resources::Resources;
 use crate::durability::{Layout, Rates, annual_loss, nines};
 use crate::profile::Profile;
 use crate::rebuild::RebuildSpeed;
@@ -179,7 +182,7 @@ pub struct Missing {
 
 /// The hardware that is available to a class.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Resources {
+pub struct ClassHardware {
     /// The number of usable drives in each enclosure that has any.
     pub drives: Vec<usize>,
     /// The enclosures that can hold metadata.
@@ -190,7 +193,7 @@ pub struct Resources {
     pub rebuilds: Option<(RebuildSpeed, u64)>,
 }
 
-impl Resources {
+impl ClassHardware {
     /// The protection of objects in a new volume of `profile`.
     pub fn protection(&self, profile: Profile) -> Protection {
         let metadata = self.metadata.protection(profile, self.rates);

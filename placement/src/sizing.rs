@@ -3,7 +3,7 @@
 use crate::capacity::{Rooms, writable_bytes};
 use crate::durability::Rates;
 use crate::ids::{ChainId, DriveId, EnclosureId, Generation};
-use crate::intent::{ClassIntent, MetadataHosts, Resources, SURVIVE_MAX, overhead};
+use crate::intent::{ClassHardware, ClassIntent, MetadataHosts, SURVIVE_MAX, overhead};
 use crate::profile::Profile;
 use crate::rebuild::{RebuildSpeed, RebuildTimes};
 use crate::topology::{Drive, DriveState, Enclosure, EnclosureState, Topology};
@@ -54,7 +54,7 @@ impl Proposal {
         let drive_bytes = topology.drives.values().map(mean).sum();
         let times = |profile| self.speed.times(profile, &drives, drive_bytes);
         let rates: Rates = times(self.profile).rates(self.failures.0, self.failures.1);
-        let resources = Resources {
+        let resources = ClassHardware {
             drives: drives.clone(),
             metadata: MetadataHosts {
                 enclosures: drives.len(),

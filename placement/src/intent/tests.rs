@@ -11,8 +11,8 @@ const RATES: Rates = Rates {
 };
 
 /// Enclosures with four drives each, all of which can hold metadata, in a 4+2 cluster.
-fn cluster(enclosures: usize) -> Resources {
-    Resources {
+fn cluster(enclosures: usize) -> ClassHardware {
+    ClassHardware {
         drives: vec![4; enclosures],
         metadata: MetadataHosts {
             enclosures,
@@ -65,8 +65,8 @@ fn the_cheapest_profile_that_meets_the_intent_is_chosen() {
 }
 
 /// Like [`cluster`], with this many drives in each enclosure.
-fn with_drives(enclosures: usize, drives: usize) -> Resources {
-    Resources {
+fn with_drives(enclosures: usize, drives: usize) -> ClassHardware {
+    ClassHardware {
         drives: vec![drives; enclosures],
         ..cluster(enclosures)
     }
@@ -119,7 +119,7 @@ fn contradictions_are_not_blamed_on_the_hardware() {
 #[test]
 fn metadata_replicas_bound_the_protection() {
     let three = intent(Some(3), None, None);
-    let with = |enclosures, most| Resources {
+    let with = |enclosures, most| ClassHardware {
         metadata: MetadataHosts {
             enclosures,
             widest_m: 2,
@@ -176,7 +176,7 @@ proptest! {
                 *members.entry(topology.drives[drive].enclosure).or_default() += 1;
             }
             let spare = members.values().sum::<usize>() - profile.k();
-            let resources = Resources {
+            let resources = ClassHardware {
                 drives: drives.iter().map(|count| *count as usize).collect(),
                 ..cluster(REPLICAS_MAX)
             };
@@ -184,4 +184,21 @@ proptest! {
             prop_assert_eq!(resources.protection(profile).enclosures, placed);
         }
     }
+}
+
+#[test]
+fn a_literal_of_the_released_resources_compiles_and_gives_the_same_answers() {
+    let hardware = cluster(8);
+    let resources = Resources {
+        drives: hardware.drives.clone(),
+        metadata: hardware.metadata,
+        rates: RATES,
+    };
+    let (current, intent) = (Profile::new(4, 2).unwrap(), intent(Some(2), None, None));
+    let wider = hardware.wider(current).unwrap();
+    assert_eq!(resources.wider(current), Some(wider));
+    assert!(resources.improves(current, wider));
+    assert_eq!(resources.protection(wider), hardware.protection(wider));
+    assert_eq!(resources.check(wider, &intent), Ok(()));
+    assert_eq!(resources.choose(&intent, 2), hardware.choose(&intent, 2));
 }

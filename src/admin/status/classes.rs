@@ -14,7 +14,7 @@ use enfilade_core::api::space::is_full_for;
 use enfilade_host::plural::counted;
 use enfilade_placement::capacity::Rooms;
 use enfilade_placement::choose::FILL_LIMIT_PERCENT;
-use enfilade_placement::intent::{ClassIntent, MetadataHosts, Resources, Unmet, overhead};
+use enfilade_placement::intent::{ClassHardware, ClassIntent, MetadataHosts, Unmet, overhead};
 use enfilade_placement::replicas::{REPLICAS_MAX, tolerates};
 use enfilade_placement::units::ByteSize;
 use enfilade_placement::{Drive, DriveState, EnclosureId, EnclosureState, PoolId};
@@ -109,7 +109,7 @@ impl<'a> ClassReview<'a> {
 
     /// The hardware that a class in `pool` can use. Repair times are those of full drives, so that
     /// a class does not lose its durability merely by being used.
-    pub(crate) fn resources(&self, pool: PoolId) -> Resources {
+    pub(crate) fn resources(&self, pool: PoolId) -> ClassHardware {
         let drives = self.drives(pool);
         let mut per_enclosure: BTreeMap<EnclosureId, usize> = BTreeMap::new();
         for drive in &drives {
@@ -124,7 +124,7 @@ impl<'a> ClassReview<'a> {
         let speed = durability::rebuild_speed(&self.view).within(count, all);
         let drives = Vec::from_iter(per_enclosure.into_values());
         let times = speed.times(self.catalog.standard().profile, &drives, full);
-        Resources {
+        ClassHardware {
             rates: durability::rates(&self.view, times),
             rebuilds: Some((speed, full)),
             drives,
@@ -252,7 +252,7 @@ impl<'a> ClassReview<'a> {
     }
 
     /// The limits on a class's protection that its intent does not cover.
-    fn notes(&self, class: &Class, resources: &Resources) -> Vec<String> {
+    fn notes(&self, class: &Class, resources: &ClassHardware) -> Vec<String> {
         let (profile, mut notes) = (class.profile, Vec::new());
         if self.catalog.is_superseded(class) {
             let default = &self.catalog.default_class().name;
