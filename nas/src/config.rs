@@ -10,9 +10,13 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail, ensure};
 use serde::{Deserialize, Serialize};
 
-use crate::backing::{self, Attributes, Backing, Found, ROOT, STAGING, STATE, unless_gone};
+use crate::backing::{Attributes, Backing, Found, ROOT, STAGING, STATE};
+use crate::cluster::addresses::Addresses;
+use crate::disk::linux::{self, Linux};
+use crate::disk::unless_gone;
 
 const DESCRIPTION: &str = "volume.json";
+const ADDRESSES: &str = "addresses.json";
 
 /// An attribute of the volume's own folder: the id of the backing folder. It shows whether a copy
 /// was made, and whether that has kept the marks.
@@ -38,6 +42,9 @@ pub struct Config {
     pub s3: String,
     /// The URL of the admin API.
     pub admin: String,
+    /// The addresses that it uses beside those two.
+    #[serde(default)]
+    pub discovery: Discovery,
     /// The certificates that both clients trust.
     pub ca_cert: Option<PathBuf>,
     /// The name of the volume's user.
@@ -46,6 +53,19 @@ pub struct Config {
     pub access_key: String,
     /// Its secret.
     pub secret_key: String,
+}
+
+/// The addresses that a volume learns from its cluster.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Discovery {
+    /// None, as in a volume of a former release.
+    #[default]
+    Off,
+    /// Only admin ports, because its gateway was named.
+    Admin,
+    /// Admin ports and gateways.
+    All,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -64,6 +84,10 @@ pub struct Settings {
     pub low: u8,
     /// A file is uploaded after this time without a writer.
     pub idle: Duration,
+    /// A file that is never idle is uploaded after this time.
+    pub max_delay: Duration,
+    /// Such a file is cloned or copied for that, if it has at most so many bytes.
+    pub clone_max: u64,
     /// A file migrates after this time without use.
     pub migrate_after: Option<Duration>,
     /// The time between catalogs.
@@ -76,6 +100,8 @@ pub struct Settings {
     pub metrics: Option<SocketAddr>,
     /// Whether the bare mount point becomes immutable.
     pub protect_mount_point: bool,
+    /// Whether the mount gets a UUID, which keeps the handles of NFS-Ganesha valid.
+    pub with_uuid: bool,
 }
 
 /// A locked backing folder, which may hold a volume.
@@ -94,7 +120,7 @@ impl Folder {
         );
         let path = fs::canonicalize(path).with_context(|| format!("cannot open {name}"))?;
         ensure!(
-            path.is_dir() && backing::is_xfs(&path)?.is_some(),
+            path.is_dir() && linux::is_xfs(&path)?.is_some(),
             "cannot use {name} as a NAS volume: choose a folder on XFS or ext4"
         );
         ensure!(
@@ -142,11 +168,11 @@ impl Folder {
     }
 
     fn home(&self) -> io::Result<Option<Vec<u8>>> {
-        backing::attribute(&File::open(self.path.join(STATE))?, HOME)
+        linux::open(self.path.join(STATE))?.attribute(HOME.as_ref())
     }
 
     fn identity(&self) -> io::Result<Vec<u8>> {
-        let id = Found::of(File::open(&self.path)?)?.id;
+        let id = Found::of(linux::open(&self.path)?)?.id;
         Ok(format!("{}-{}", id.inode, id.generation).into())
     }
 
@@ -206,13 +232,27 @@ impl Folder {
         Ok(())
     }
 
+    /// The addresses that were learnt last. They are only a hint, so a damaged file has none.
+    pub(crate) fn addresses(&self) -> Addresses {
+        let bytes = fs::read(self.path.join(STATE).join(ADDRESSES));
+        serde_json::from_slice(&bytes.unwrap_or_default()).unwrap_or_default()
+    }
+
+    pub(crate) fn save_addresses(&self, addresses: &Addresses) -> Result<()> {
+        let path = self.path.join(STATE).join(ADDRESSES);
+        let (new, bytes) = (path.with_extension("new"), serde_json::to_vec(addresses)?);
+        fs::write(&new, bytes)?;
+        File::open(&new)?.sync_all()?;
+        Ok(fs::rename(new, path)?)
+    }
+
     /// Stores the description. The first time, that makes the folder a volume.
     pub fn save(&self, config: &Config) -> Result<()> {
         self.check_state_name()?;
         let state = self.path.join(STATE);
         let save = || {
             if !state.join(DESCRIPTION).exists() {
-                let visible = Attributes::read(&File::open(&self.path)?)?;
+                let visible = Attributes::read(&linux::open(&self.path)?)?;
                 for name in [ROOT, STAGING] {
                     DirBuilder::new()
                         .recursive(true)
@@ -225,11 +265,11 @@ impl Folder {
                     extended: Vec::new(),
                     ..visible.clone()
                 };
-                private.write(&File::open(&state)?)?;
-                private.write(&File::open(state.join(STAGING))?)?;
-                visible.write(&File::open(state.join(ROOT))?)?;
+                private.write(&linux::open(&state)?)?;
+                private.write(&linux::open(state.join(STAGING))?)?;
+                visible.write(&linux::open(state.join(ROOT))?)?;
             }
-            backing::set_attribute(&File::open(&state)?, HOME, Some(&self.identity()?))?;
+            linux::open(&state)?.set_attribute(HOME.as_ref(), Some(&self.identity()?))?;
             let (format, new) = (FORMAT, state.join("volume.new"));
             let mut options = File::options();
             let mut file = options
@@ -242,7 +282,7 @@ impl Folder {
             file.sync_all()?;
             fs::rename(new, state.join(DESCRIPTION))?;
             File::open(&state)?.sync_all()?;
-            Backing::new(&self.path)?.mirror_root()
+            Backing::new(Linux::open(&self.path)?)?.mirror_root()
         };
         save().with_context(|| format!("cannot write to {}", state.display()))
     }

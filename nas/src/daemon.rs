@@ -1,32 +1,25 @@
 //! Mounts a volume, and runs its workers.
 
-use std::ffi::CString;
-use std::fs::{self, File};
 use std::net::TcpListener;
-use std::os::fd::AsRawFd as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, anyhow, ensure};
 use fuser::{Session, SessionACL};
-use rustix::fs::IFlags;
-use rustix::mount::{MountFlags, UnmountFlags};
 
-use crate::backing::{Backing, FileId};
-use crate::bucket::Cluster;
-use crate::config::{Config, Folder, Settings};
-use crate::control;
-use crate::fuse::Overlay;
-use crate::ledger::Ledger;
-use crate::metrics::Metrics;
-use crate::pending::Pending;
+use crate::cluster::Cluster;
+use crate::cluster::routes::Routes;
+use crate::config::{Config, Discovery, Folder, Settings};
+use crate::control::{self, Paths};
+use crate::disk::FileId;
+use crate::disk::linux::Linux;
+use crate::fuse::{Overlay, mounting};
+use crate::parallel;
 use crate::volume::Volume;
-
-/// The file of the ledger, in the volume's own folder.
-pub(crate) const LEDGER: &str = "ledger";
 
 /// A request that syncs occupies one of them.
 const FUSE_THREADS: usize = 16;
@@ -35,10 +28,15 @@ const FUSE_THREADS: usize = 16;
 const LISTING_WAIT: Duration = Duration::from_secs(30);
 
 const FOLLOW_INTERVAL: Duration = Duration::from_secs(1);
+const PRESENCE_INTERVAL: Duration = Duration::from_secs(2);
+const DISCOVERY_INTERVAL: Duration = Duration::from_secs(30);
 const PROBE_INTERVAL: Duration = Duration::from_secs(15);
 
 /// An unchanged tree gets a new catalog after this time, before a rule can archive the last one.
 const CATALOG_AGE_MAX: Duration = Duration::from_secs(12 * 3600);
+
+/// A stop waits this long for its last catalog.
+const FAREWELL_WAIT: Duration = Duration::from_secs(20);
 
 /// Ends [`Daemon::wait`].
 #[derive(Clone)]
@@ -57,14 +55,17 @@ pub struct Daemon {
     mount_point: PathBuf,
     stopper: Stopper,
     stopped: Receiver<Result<()>>,
-    _folder: Folder,
+    /// Set once the cluster must hear no more from this server.
+    is_silent: Arc<AtomicBool>,
+    /// Workers run until the process ends, and keep the folder locked until then.
+    folder: Arc<Folder>,
 }
 
 impl Daemon {
     /// Mounts the volume in `folder`. It needs no cluster to do so.
     pub fn start(
         (folder, config): (Folder, Config),
-        cluster: Cluster,
+        routes: Arc<Routes>,
         settings: Settings,
         mount_point: &Path,
     ) -> Result<Self> {
@@ -77,44 +78,35 @@ impl Daemon {
             !folder.is_copy()?,
             "{name} is a copy of a volume: run `enfilade nas init` on it, which fences the original"
         );
-        let mount_point = prepare(mount_point, folder.path(), settings.protect_mount_point)
-            .with_context(|| format!("cannot mount on {}", mount_point.display()))?;
+        let mount_point =
+            mounting::prepare(mount_point, folder.path(), settings.protect_mount_point)
+                .with_context(|| format!("cannot mount on {}", mount_point.display()))?;
         let bind = |at| TcpListener::bind(at).context(format!("cannot serve metrics on {at}"));
         let metrics = settings.metrics.map(bind).transpose()?;
-        let backing = Backing::new(folder.path()).with_context(|| format!("cannot open {name}"))?;
-        // A full file system must not prevent a mount.
-        let _ = backing.mirror_root();
         let ((recalls, queued), (sender, stopped)) = (sync_channel(1024), sync_channel(1));
-        let volume = Arc::new(Volume {
-            ledger: Ledger::new(backing.state(LEDGER)),
-            pending: Pending::new(settings.idle),
-            metrics: Metrics::new(&config.bucket)?,
-            files: Default::default(),
-            nodes: Default::default(),
-            space: Default::default(),
-            importer: Default::default(),
-            namespace: Default::default(),
-            uncatalogued: Default::default(),
-            cataloguing: Default::default(),
-            fault: Default::default(),
-            is_detaching: Default::default(),
-            notifier: Default::default(),
-            config,
-            settings,
-            backing,
-            cluster,
-            recalls,
-        });
+        let cluster = Cluster::new(&config, Arc::clone(&routes));
+        let open = || {
+            Volume::new(
+                (config, settings),
+                Linux::open(folder.path())?,
+                cluster,
+                recalls,
+            )
+        };
+        let volume = Arc::new(open().with_context(|| format!("cannot open {name}"))?);
+        // A full file system must not prevent a mount.
+        let _ = volume.backing.mirror_root();
+        routes.learn(&folder.addresses());
         let daemon = Self {
             volume,
             mount_point,
             stopper: Stopper(sender),
             stopped,
-            _folder: folder,
+            is_silent: Arc::default(),
+            folder: Arc::new(folder),
         };
         daemon.spawn("space", |volume| volume.keep_space())?;
-        let (followed, has_followed) = sync_channel(1);
-        daemon.spawn("import", move |volume| follow(&volume, &followed))?;
+        let has_followed = daemon.start_contact(Arc::clone(&routes))?;
         let is_new = !daemon
             .volume
             .ledger
@@ -126,7 +118,7 @@ impl Daemon {
             Duration::from_secs(2)
         });
         daemon.start_workers(queued, metrics)?;
-        daemon.mount()?;
+        daemon.mount(routes)?;
         Ok(daemon)
     }
 
@@ -151,19 +143,30 @@ impl Daemon {
         Ok(())
     }
 
+    /// Starts the workers that talk to the admin API. The result tells of each round of imports.
+    fn start_contact(&self, routes: Arc<Routes>) -> Result<Receiver<()>> {
+        let ((followed, has_followed), is_silent) = (sync_channel(1), Arc::clone(&self.is_silent));
+        self.spawn("import", move |it| follow(&it, &is_silent, &followed))?;
+        let (is_silent, folder) = (Arc::clone(&self.is_silent), Arc::clone(&self.folder));
+        self.spawn("presence", move |volume| attend(&volume, &is_silent))?;
+        self.spawn("discovery", move |it| discover(&it, &routes, &folder))?;
+        Ok(has_followed)
+    }
+
     fn start_workers(&self, recalls: Receiver<FileId>, metrics: Option<TcpListener>) -> Result<()> {
-        let (listener, mount_point) = (control::listen(&self.volume)?, self.mount_point.clone());
-        let stopper = self.stopper();
+        let paths = Paths {
+            backing: self.folder.path().to_owned(),
+            mount_point: self.mount_point.clone(),
+        };
+        let (listener, stopper) = (control::listen(&self.volume, &paths)?, self.stopper());
         self.spawn("control", move |volume| {
-            control::serve(&volume, &listener, &mount_point, &stopper)
+            control::serve(&volume, &listener, &paths, &stopper)
         })?;
         self.spawn("recall", move |volume| {
-            for id in recalls {
-                let _ = volume
-                    .recall(id)
-                    .inspect_err(|error| volume.report("recall", error));
-            }
-            Ok(())
+            parallel::each(volume.cluster.bucket.workers(), recalls, |id| {
+                let _ = (volume.recall(id)).inspect_err(|error| volume.report("recall", error));
+                Ok(())
+            })
         })?;
         self.spawn("streams", |volume| {
             loop {
@@ -180,7 +183,7 @@ impl Daemon {
             })
         })?;
         if !self.volume.config.read_only {
-            self.spawn("upload", |volume| volume.upload_due())?;
+            self.spawn("upload", |volume| volume.keep_uploading())?;
             self.spawn("catalog", |volume| catalogue(&volume))?;
         }
         self.spawn("metrics", move |volume| {
@@ -191,38 +194,20 @@ impl Daemon {
         })
     }
 
-    /// Mounts without fuser's help, which would unmount the path again when the session ends.
-    fn open_session(&self) -> Result<Session<Overlay>> {
-        let (config, device) = (
-            &self.volume.config,
-            File::options().read(true).write(true).open("/dev/fuse")?,
-        );
-        let data = CString::new(format!(
-            "fd={},rootmode=40000,user_id=0,group_id=0,default_permissions,allow_other",
-            device.as_raw_fd()
-        ))?;
-        let flags = if config.read_only {
-            MountFlags::RDONLY
-        } else {
-            MountFlags::empty()
-        };
-        let source = format!("enfilade:{}", config.bucket);
-        rustix::mount::mount(source, &self.mount_point, "fuse", flags, data.as_c_str())?;
-        let (overlay, mut options) = (
-            Overlay::new(Arc::clone(&self.volume)),
-            fuser::Config::default(),
-        );
+    fn mount(&self, routes: Arc<Routes>) -> Result<()> {
+        let overlay = Overlay::new(Arc::clone(&self.volume), routes, self.folder.path().into());
+        let mut options = fuser::Config::default();
         options.n_threads = Some(FUSE_THREADS);
-        Ok(Session::from_fd(
-            overlay,
-            device.into(),
-            SessionACL::All,
-            options,
-        )?)
-    }
-
-    fn mount(&self) -> Result<()> {
-        let session = self.open_session().with_context(|| {
+        let start = |requests: std::fs::File| {
+            Ok(Session::from_fd(
+                overlay,
+                requests.into(),
+                SessionACL::All,
+                options,
+            )?)
+        };
+        let session = mounting::mount(&self.volume, &self.mount_point).and_then(start);
+        let session = session.with_context(|| {
             let path = self.mount_point.display();
             format!("cannot mount on {path}; check that /dev/fuse is usable")
         })?;
@@ -235,14 +220,7 @@ impl Daemon {
             }
             Ok(())
         })?;
-        // The default of 128 KiB makes eight times the requests for a stub.
-        let device = rustix::fs::stat(&self.mount_point)?.st_dev;
-        let (major, minor) = (rustix::fs::major(device), rustix::fs::minor(device));
-        let _ = fs::write(
-            format!("/sys/class/bdi/{major}:{minor}/read_ahead_kb"),
-            "1024",
-        );
-        Ok(())
+        mounting::raise_read_ahead(&self.mount_point)
     }
 
     /// A handle with which another thread ends the daemon.
@@ -253,47 +231,32 @@ impl Daemon {
     /// Serves until the volume is stopped, unmounted or detached. The caller must then exit.
     pub fn wait(self) -> Result<()> {
         let result = self.stopped.recv()?;
-        if is_fuse(&self.mount_point) {
-            let _ = rustix::mount::unmount(&self.mount_point, UnmountFlags::DETACH);
+        mounting::unmount(&self.mount_point);
+        if result.is_ok() && self.volume.check_attached().is_ok() && self.volume.fault().is_none() {
+            let ((done, is_done), is_silent) = (sync_channel(1), Arc::clone(&self.is_silent));
+            self.spawn("farewell", move |it| {
+                Ok(done.send(take_leave(&it, &is_silent))?)
+            })?;
+            let left = is_done.recv_timeout(FAREWELL_WAIT);
+            if let Err(error) = left.unwrap_or_else(|_| Err(anyhow!("the last catalog is late"))) {
+                self.volume.report("catalog", &error);
+            }
         }
-        // Workers still run, so the lock must last until the process ends.
-        std::mem::forget(self._folder);
+        std::mem::forget(self.folder);
         result
     }
 }
 
-fn is_fuse(path: &Path) -> bool {
-    rustix::fs::statfs(path).is_ok_and(|found| found.f_type == 0x6573_5546)
-}
-
-/// Removes the mount of a killed daemon, and returns the absolute path.
-fn prepare(mount_point: &Path, backing: &Path, protects: bool) -> Result<PathBuf> {
-    while rustix::fs::statfs(mount_point).is_err_and(|error| error == rustix::io::Errno::NOTCONN) {
-        rustix::mount::unmount(mount_point, UnmountFlags::DETACH)?;
+/// Writes a last catalog, and tells the cluster that a restore would interrupt nobody.
+fn take_leave(volume: &Volume, is_silent: &AtomicBool) -> Result<()> {
+    let changes = volume.uncatalogued.lock();
+    let is_behind = changes.since_ms.or(changes.writing_since_ms).is_some();
+    drop(changes);
+    if is_behind && volume.importer.has_listed() {
+        volume.write_catalog()?;
     }
-    fs::create_dir_all(mount_point)?;
-    let path = fs::canonicalize(mount_point)?;
-    ensure!(
-        !path.starts_with(backing) && !backing.starts_with(&path),
-        "it overlaps the backing folder; choose another folder"
-    );
-    let is_empty = fs::read_dir(&path)?.next().is_none();
-    ensure!(
-        is_empty && !is_fuse(&path),
-        "it is not empty, or in use; choose an empty folder"
-    );
-    if protects && let Err(error) = set_immutable(&path, true) {
-        tracing::warn!(%error, "the bare mount point stays writable: start exporters after it");
-    }
-    Ok(path)
-}
-
-/// Keeps an exporter from storing files in the bare mount point.
-pub(crate) fn set_immutable(path: &Path, is_immutable: bool) -> std::io::Result<()> {
-    let folder = File::open(path)?;
-    let mut flags = rustix::fs::ioctl_getflags(&folder)?;
-    flags.set(IFlags::IMMUTABLE, is_immutable);
-    Ok(rustix::fs::ioctl_setflags(&folder, flags)?)
+    is_silent.store(true, SeqCst);
+    volume.cluster.announce(true)
 }
 
 /// Repeats a task. It takes at most a fifth of the time, and a failure is tried again sooner.
@@ -306,7 +269,7 @@ fn repeat(
     let mut retry = Duration::ZERO;
     loop {
         let began = Instant::now();
-        let result = if volume.is_detaching() {
+        let result = if volume.is_detaching() || volume.is_fenced() {
             Ok(())
         } else {
             task()
@@ -322,17 +285,49 @@ fn repeat(
     }
 }
 
-fn follow(volume: &Volume, followed: &SyncSender<()>) -> Result<()> {
+/// Tells the cluster that this server runs. While requests fail, it asks whether it is fenced.
+fn attend(volume: &Volume, is_silent: &AtomicBool) -> Result<()> {
+    let mut due = Instant::now();
+    while !volume.config.read_only && !volume.is_fenced() && !is_silent.load(SeqCst) {
+        if volume.fault.lock().is_some() {
+            let _ = volume.look_for_successor();
+        } else if Instant::now() >= due && volume.cluster.announce(false).is_err() {
+            // A cluster of a former release lacks the route.
+            due = Instant::now() + PROBE_INTERVAL;
+        }
+        thread::sleep(PRESENCE_INTERVAL);
+    }
+    Ok(())
+}
+
+/// Learns the cluster's addresses, and stores them for a start without the configured ones.
+fn discover(volume: &Volume, routes: &Routes, folder: &Folder) -> Result<()> {
+    let mut known = folder.addresses();
+    while volume.config.discovery != Discovery::Off && !volume.is_fenced() {
+        if let Ok(newer) = volume.cluster.addresses().map(|it| known.updated(it))
+            && newer != known
+        {
+            routes.learn(&newer);
+            if folder.save_addresses(&newer).is_ok() {
+                known = newer;
+            }
+        }
+        thread::sleep(DISCOVERY_INTERVAL);
+    }
+    Ok(())
+}
+
+fn follow(volume: &Volume, is_silent: &AtomicBool, followed: &SyncSender<()>) -> Result<()> {
     let (mut last_error, mut probed) = (None, None::<Instant>);
     loop {
         let mut round = || {
-            if volume.is_detaching() {
+            if volume.is_detaching() || volume.is_fenced() || is_silent.load(SeqCst) {
                 return Ok(());
             }
             volume.follow(false)?;
             // The changes come from the admin API, which says nothing about the gateway.
             if probed.is_none_or(|at| at.elapsed() > PROBE_INTERVAL) {
-                volume.cluster.wait(volume.cluster.s3.probe())?;
+                volume.cluster.bucket.probe()?;
                 probed = Some(Instant::now());
             }
             anyhow::Ok(())

@@ -1,16 +1,19 @@
-//! A file that is open or in transition, and the steps that let a client change it.
+//! A file that is open or in transition, and the steps that let a client change its data.
 
 use std::collections::HashMap;
-use std::fs::File;
 use std::io;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Weak};
 
 use fuser::BackingId;
 use parking_lot::Mutex;
+use rustix::fs::OFlags;
 use rustix::io::Errno;
 
-use crate::backing::FileId;
-use crate::mark::{Mark, State, now_ms};
+use crate::bug::Bug;
+use crate::disk::{FileId, Handle};
+use crate::heirs::Unprotected;
+use crate::mark::{Mark, State};
 use crate::stream::Stream;
 use crate::volume::Volume;
 
@@ -21,6 +24,8 @@ pub(crate) struct Active {
     pub(crate) id: FileId,
     /// Held during an upload, a migration or a recall.
     pub(crate) transition: Mutex<()>,
+    /// Whether the transition is a recall, for which the freeing of space must not wait.
+    pub(crate) is_recalling: AtomicBool,
     /// Held while the mark changes, and never during a request to the cluster.
     pub(crate) state: Mutex<Open>,
     table: Arc<Table>,
@@ -34,14 +39,21 @@ pub(crate) struct Open {
     pub(crate) changes: u64,
     /// Whether the mark is known to be durably resident.
     pub(crate) is_resident: bool,
-    pub(crate) reader: Option<Arc<File>>,
-    pub(crate) writer: Option<Arc<File>>,
+    pub(crate) reader: Option<Handle>,
+    pub(crate) writer: Option<Handle>,
     /// The first open decides on passthrough, and that holds until the last close.
     pub(crate) passthrough: Option<Arc<BackingId>>,
     /// Set while the file is an open stub.
     pub(crate) stream: Option<Arc<Stream>>,
     /// The kernel reports a failed writeback once, and all opens share one descriptor.
     pub(crate) sync_error: Option<i32>,
+}
+
+/// A client's open of a file.
+#[derive(Clone)]
+pub(crate) struct Opened {
+    pub(crate) active: Arc<Active>,
+    pub(crate) writes: bool,
 }
 
 /// The files in use.
@@ -55,6 +67,7 @@ impl Files {
             let active = Arc::new(Active {
                 id,
                 transition: Mutex::default(),
+                is_recalling: AtomicBool::default(),
                 state: Mutex::default(),
                 table: Arc::clone(&self.0),
             });
@@ -81,21 +94,153 @@ impl Drop for Active {
 }
 
 impl Volume {
-    /// Makes a file durably resident, before anything changes its data. It must not be a stub.
-    pub(crate) fn permit_write(&self, id: FileId, open: &mut Open, file: &File) -> io::Result<()> {
-        if self.nodes.is_replaced(id) {
-            return Err(Errno::STALE.into());
+    /// Opens a file for a client. The first open may register it for passthrough.
+    pub(crate) fn open(
+        &self,
+        id: FileId,
+        writes: bool,
+        register: impl FnOnce(&Handle) -> Option<BackingId>,
+    ) -> io::Result<Opened> {
+        let active = self.files.get(id);
+        let mut open = active.state.lock();
+        if writes {
+            self.check_writable(id)?;
         }
+        let reader = match &open.reader {
+            Some(reader) => Arc::clone(reader),
+            None => self.reopen(id, OFlags::RDONLY)?,
+        };
+        let stream = match open.opens {
+            0 => Mark::of_stub(&reader)?.map(|mark| Stream::new(mark.object)),
+            _ => open.stream.clone(),
+        };
+        match &stream {
+            Some(stream) if reader.stat()?.size != stream.object.size => {
+                return Err(Errno::IO.into());
+            }
+            None if writes => self.permit_write(id, &mut open, &reader)?,
+            _ => {}
+        }
+        // A mapping of a stub with passthrough would read zeros.
+        if open.opens == 0 && stream.is_none() {
+            open.passthrough = register(&reader).map(Arc::new);
+        }
+        (open.reader, open.stream) = (Some(reader), stream);
+        open.opens += 1;
+        open.writers += u32::from(writes);
+        drop(open);
+        Ok(Opened { active, writes })
+    }
+
+    pub(crate) fn close(&self, Opened { active, writes }: &Opened) {
+        let mut open = active.state.lock();
+        open.opens -= 1;
+        open.writers -= u32::from(*writes);
+        if *writes && open.is_resident {
+            self.pending.add(active.id, None, self.clock.now_ms());
+        }
+        if open.writers == 0 {
+            open.writer = None;
+            if let Some(file) = open.reader.as_ref().filter(|_| *writes) {
+                self.writer_left(file);
+            }
+        }
+        if open.opens > 0 {
+            return;
+        }
+        let (reader, stream) = (open.reader.take(), open.stream.take());
+        (open.passthrough, open.sync_error) = (None, None);
+        if let Some((reader, stream)) = reader.zip(stream).filter(|(_, it)| it.is_mostly_read()) {
+            let _ = reader.set_times(Some(self.clock.now()), None);
+            if self.excess(self.settings.low, stream.object.size) == 0 {
+                let _ = self.recalls.try_send(active.id);
+            }
+        }
+    }
+
+    /// The descriptor with which to write an open file; `None` while it is a stub.
+    pub(crate) fn writable(&self, active: &Active) -> io::Result<Option<Handle>> {
+        self.check_fence()?;
+        let mut open = active.state.lock();
+        if open.stream.is_some() {
+            return Ok(None);
+        }
+        let writer = match &open.writer {
+            Some(writer) => Arc::clone(writer),
+            None => self.reopen(active.id, OFlags::RDWR)?,
+        };
+        if !open.is_resident {
+            self.permit_write(active.id, &mut open, &writer)?;
+        }
+        Ok(Some(Arc::clone(open.writer.insert(writer))))
+    }
+
+    /// Sets a file's size, after `recall` if it is a stub that keeps some data.
+    pub(crate) fn resize(
+        &self,
+        id: FileId,
+        size: u64,
+        recall: &dyn Fn() -> io::Result<()>,
+    ) -> io::Result<()> {
+        let active = self.files.get(id);
+        loop {
+            let mut open = active.state.lock();
+            self.check_writable(id)?;
+            let file = self.reopen(id, OFlags::RDWR)?;
+            let Some(stub) = Mark::of_stub(&file)? else {
+                self.permit_write(id, &mut open, &file)?;
+                return file.set_len(size);
+            };
+            if stub.object.size == size {
+                let mtime = self.clock.now();
+                return Mark { mtime, ..stub }.write(&file);
+            }
+            drop((file, open));
+            // Emptying would have to wait for a running recall in any case.
+            match size > 0
+                || active
+                    .is_recalling
+                    .load(std::sync::atomic::Ordering::SeqCst)
+            {
+                true => recall()?,
+                false => self.empty_stub(id)?,
+            }
+        }
+    }
+
+    fn check_writable(&self, id: FileId) -> io::Result<()> {
+        match self.nodes.is_replaced(id) {
+            true => Err(Errno::STALE.into()),
+            false => self.check_fence(),
+        }
+    }
+
+    /// Makes a file durably resident, before anything changes its data. It must not be a stub.
+    fn permit_write(&self, id: FileId, open: &mut Open, file: &Handle) -> io::Result<()> {
+        self.check_writable(id)?;
         open.changes += 1;
+        let now_ms = self.clock.now_ms();
         if !open.is_resident {
             if let Some(mark) = Mark::read(file)?.filter(|mark| mark.state != State::Resident) {
+                // A full disk must not prevent a truncation.
+                let _ = Unprotected::new(now_ms).write(file);
                 mark.with(State::Resident).write(file)?;
-                // If the mark may not be durable, the next attempt must sync again.
-                file.sync_all().inspect_err(|_| drop(mark.write(file)))?;
+                if !Bug::WritesBeforeMarkIsDurable.is_injected() {
+                    // If the mark may not be durable, the next attempt must sync again.
+                    file.sync().inspect_err(|_| drop(mark.write(file)))?;
+                }
             }
             open.is_resident = true;
         }
-        self.pending.add(id, self.nodes.place(id), now_ms());
+        self.pending.add(id, self.nodes.place(id), now_ms);
         Ok(())
+    }
+
+    /// Opens a file, also one without links that a client still uses.
+    pub(crate) fn reopen(&self, id: FileId, flags: OFlags) -> io::Result<Handle> {
+        match self.nodes.get(id.inode) {
+            Some((known, Some(kept))) if known == id => kept.reopen(flags),
+            _ => self.backing.open(id, flags),
+        }
     }
 }

@@ -2,25 +2,26 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::os::unix::fs::MetadataExt as _;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow};
 use enfilade_remote::s3::Entry;
 use parking_lot::Mutex;
-use rustix::fs::{AtFlags, OFlags};
+use rustix::fs::{OFlags, RenameFlags};
 use serde_json::Value;
 use sha2::{Digest as _, Sha256};
 
-use crate::backing::{Attributes, FileId, Found, Place, unless_gone};
-use crate::bucket::{header, object_of};
+use crate::backing::{Attributes, CAPABILITIES, Found, Place};
+use crate::bug::Bug;
+use crate::cluster::header;
+use crate::disk::{FileId, unless_gone};
 use crate::ledger::{Intent, Known, Row};
-use crate::mark::{Mark, Object, State, Time, now_ms, state_of, version_of};
-use crate::parallel::{self, WORKERS};
-use crate::upload::{self, meta, origin};
+use crate::mark::{Mark, Object, State, Time, state_of, version_of};
+use crate::names;
+use crate::upload::meta;
+use crate::upload::source::scan;
 use crate::volume::Volume;
-use crate::{names, restore, stub, sys};
 
 /// An upload can still commit for 10 minutes after it has failed (PROTOCOLS 2).
 const INTENT_AGE: Duration = Duration::from_secs(15 * 60);
@@ -87,13 +88,12 @@ impl Volume {
 
     /// Fills a new ledger, in case it replaces a lost one: no version may appear a second time.
     fn rebuild_ledger(&self) -> Result<()> {
-        let (cluster, id) = (&self.cluster, self.config.id);
+        let cluster = &self.cluster;
         if !self.config.read_only
-            && let Some((name, manifest)) =
-                restore::choose_catalog(cluster, (id, self.config.epoch), &mut Vec::new())?
+            && let Some(catalog) = cluster.choose_catalog(self.config.epoch, &mut Vec::new())?
         {
-            restore::load_ledger(cluster, (&name, &manifest), &self.ledger)?;
-            restore::later_uploads(cluster, id, &self.ledger)?;
+            catalog.load_ledger(cluster, &self.ledger)?;
+            cluster.later_uploads(&self.ledger)?;
         }
         self.index(&mut |_, _| Ok(()))?;
         self.ledger
@@ -102,8 +102,8 @@ impl Volume {
 
     fn reconcile_keys(&self, keys: Vec<String>) -> Result<()> {
         let (cluster, listed) = (&self.cluster, Mutex::new(BTreeMap::new()));
-        parallel::each(WORKERS, keys, |key| {
-            let versions = cluster.wait(cluster.s3.versions_of(&key))?;
+        cluster.each(keys, |key| {
+            let versions = cluster.versions_of(&key)?;
             listed.lock().insert(key, versions);
             Ok(())
         })?;
@@ -131,7 +131,7 @@ impl Volume {
             }
             anyhow::Ok(())
         };
-        self.cluster.list(&self.cluster.s3, &mut |page| {
+        self.cluster.list("", &mut |page| {
             for entry in page {
                 if versions.first().is_none_or(|first| first.key != entry.key) {
                     advance(&mut versions, Some(&entry.key), &mut rows)?;
@@ -148,13 +148,16 @@ impl Volume {
         if rows.is_empty() {
             return Ok(());
         }
-        // Both file systems commit their journal in order, so this sync covers the stubs.
-        crate::backing::set_times(&self.backing.staging, None, Some(Time::now()))?;
-        self.backing.staging.sync_all()?;
+        if !Bug::ImportsWithoutSync.is_injected() {
+            self.backing.sync_names(self.clock.now())?;
+        }
         self.changed();
         self.ledger.edit(|edit| {
             let mut rows = rows.drain(..);
-            rows.try_for_each(|(key, tag, known)| edit.set_known(&key, &tag, known.as_ref()))
+            rows.try_for_each(|(key, tag, known)| match known {
+                Some(known) => edit.enter(&key, &tag, known),
+                None => edit.forget(&key, &tag),
+            })
         })
     }
 
@@ -163,12 +166,12 @@ impl Volume {
         self.ledger.intents(&mut |page| {
             for (key, name, intent) in page {
                 let (active, cluster) = (self.files.get(intent.file), &self.cluster);
-                let age = Duration::from_millis(now_ms().abs_diff(intent.begun_ms));
+                let age = Duration::from_millis(self.clock.now_ms().abs_diff(intent.begun_ms));
                 if age < INTENT_AGE || active.transition.is_locked() {
                     continue;
                 }
                 if let Some(upload) = &intent.upload {
-                    cluster.wait(cluster.s3.abort_upload(&key, upload))?;
+                    cluster.bucket.abort_upload(&key, upload)?;
                 }
                 let _turn = self.importer.turn.lock();
                 self.reconcile_keys(vec![key.clone()])?;
@@ -190,7 +193,7 @@ impl Volume {
         let mut known: BTreeMap<_, _> = known.into_iter().map(|(_, tag, row)| (tag, row)).collect();
         let tags: Vec<String> = versions
             .iter()
-            .map(|entry| object_of(entry).tag())
+            .map(|entry| self.cluster.object_of(entry).tag())
             .collect();
         let shown = if self.config.read_only { 1 } else { usize::MAX };
         // A marker or another client's version hides all below it. The volume's own do not.
@@ -218,8 +221,8 @@ impl Volume {
         if self.config.read_only && versions.first().is_none_or(|entry| entry.marker) {
             self.withdraw(key)?;
         }
-        for (tag, row) in known {
-            if self.config.read_only || self.is_lost(key, &tag, &row)? {
+        for tag in known.into_keys() {
+            if self.config.read_only || self.is_lost(key, &tag)? {
                 rows.push((key.to_owned(), tag, None));
             }
         }
@@ -231,61 +234,35 @@ impl Volume {
         if intents.is_empty() {
             return Ok(None);
         }
-        let found = self.cluster.metadata(&object_of(entry))?;
-        let is_own = header(&found, meta::ORIGIN) == Some(&origin(self.config.id, &entry.key));
+        let found = self.cluster.metadata(&self.cluster.object_of(entry))?;
+        let is_own =
+            header(&found, meta::ORIGIN) == Some(&meta::origin(self.config.id, &entry.key));
         let mut files = intents.iter().map(|(.., intent)| intent.file);
-        let name = |file: &FileId| upload::file_name(self.config.epoch, *file);
+        let name = |file: &FileId| meta::file_name(self.config.epoch, *file);
         Ok(files.find(|file| is_own && header(&found, meta::FILE) == Some(&name(file))))
     }
 
     /// Handles a known version that a listing lacks. Returns whether the ledger can forget it.
-    fn is_lost(&self, key: &str, tag: &str, known: &Known) -> Result<bool> {
+    fn is_lost(&self, key: &str, tag: &str) -> Result<bool> {
         if self.cluster.head(key, version_of(tag))?.is_some() {
             return Ok(false);
         }
-        let Some((found, mark)) = self.holder_of(key, tag, known)? else {
-            return Ok(true);
-        };
-        if mark.state_at(found.meta.len()) == State::Migrated {
+        let mut has_stub = false;
+        for (found, mark) in self.holders(key, tag)? {
+            has_stub |= mark.state_at(found.meta.size) == State::Migrated;
+            self.distrust(&self.files.get(found.id), &found.file, &mark.object)?;
+        }
+        if has_stub {
             let error =
                 anyhow!("the version of the stub {key:?} is gone: run `enfilade nas check`");
             self.report("import", &error);
-            return Ok(false);
         }
-        self.distrust(&self.files.get(found.id), &found.file, &mark.object)?;
-        Ok(true)
-    }
-
-    /// The file that names a known version, with its mark.
-    pub(crate) fn holder_of(
-        &self,
-        key: &str,
-        tag: &str,
-        known: &Known,
-    ) -> io::Result<Option<(Found, Mark)>> {
-        let found = known.file.map(|id| unless_gone(self.backing.find(id)));
-        let Some(found) = found
-            .transpose()?
-            .flatten()
-            .filter(|it| it.meta.nlink() > 0)
-        else {
-            return Ok(None);
-        };
-        let mark = Mark::read(&found.file)?.filter(|mark| mark.object.is(key, tag));
-        Ok(mark.map(|mark| (found, mark)))
+        Ok(!has_stub)
     }
 
     /// The entry at the path of a key.
     pub(crate) fn locate(&self, key: &str) -> Option<(Place, Found)> {
-        let root = self.backing.find(self.backing.root.id).ok()?;
-        let start = (Place::new(root.id, ""), root);
-        names::path_of(key)
-            .ok()?
-            .iter()
-            .try_fold(start, |(_, folder), name| {
-                let found = self.backing.child(&folder.file, name).ok()?;
-                Some((Place::new(folder.id, name), found))
-            })
+        self.backing.locate(&names::path_of(key).ok()?).ok()
     }
 
     /// Shows a version in the tree. `None` if its key is unusable, so that a listing tries again.
@@ -323,7 +300,11 @@ impl Volume {
     ) -> Result<Option<FileId>> {
         let make_folders = |path| {
             let _namespace = self.namespace.read();
-            self.backing.make_folders(path, &|place| self.moved(place))
+            self.backing.make_folders(path, &mut |above, name| {
+                self.backing.make_alike(above, name)?;
+                self.moved(&Place::new(above.id, name));
+                Ok(())
+            })
         };
         if entry.key.ends_with('/') {
             return Ok(make_folders(path).map(|_| None)?);
@@ -332,7 +313,7 @@ impl Volume {
             .parent()
             .zip(path.file_name())
             .context("the path is empty")?;
-        let (folder, object) = (make_folders(above)?, object_of(entry));
+        let (folder, object) = (make_folders(above)?, self.cluster.object_of(entry));
         let conflict = names::conflict(name, &object.tag());
         let mut stub = None;
         for name in [name, &conflict] {
@@ -352,7 +333,7 @@ impl Volume {
             let place = Place::new(folder.id, name);
             let is_placed = match old {
                 Some(old) => self.replace(&place, old, &new, (&object.key, newer))?,
-                None => match stub::name(&new.file, &folder.file, name) {
+                None => match folder.file.link(name, &new.file) {
                     Err(error) if error.kind() == io::ErrorKind::AlreadyExists => false,
                     other => other.map(|()| true)?,
                 },
@@ -377,7 +358,7 @@ impl Volume {
             return Ok(mark.object.is(&object.key, &object.tag()));
         }
         let (Some(_transition), true) =
-            (active.transition.try_lock(), old.meta.len() == object.size)
+            (active.transition.try_lock(), old.meta.size == object.size)
         else {
             return Ok(false);
         };
@@ -385,7 +366,7 @@ impl Volume {
             self.backing.open(old.id, OFlags::NOATIME)?,
             active.state.lock(),
         );
-        if open.writers > 0 || sys::has_writer(&file)? {
+        if open.writers > 0 || file.has_writer()? {
             return Ok(false);
         }
         let (changes, mut digest) = (open.changes, Sha256::new());
@@ -394,7 +375,7 @@ impl Volume {
             digest.update(piece);
             Ok(())
         });
-        let hash = read.and_then(|()| upload::hash(&file, object.size, &|| Ok(())));
+        let hash = read.and_then(|()| Ok(scan(&file, object.size, &|| Ok(()))?.hash));
         let hash = hash.ok().filter(|hash| hash[..] == digest.finalize()[..]);
         let mut open = active.state.lock();
         if hash.is_none() || open.changes != changes {
@@ -406,8 +387,10 @@ impl Volume {
                 hash,
                 ..object.clone()
             },
-            mtime: Time::modified(&old.meta),
+            mtime: old.meta.mtime,
         };
+        // The mark must not outlast the data that it vouches for.
+        file.sync()?;
         mark.write(&file)?;
         open.is_resident = false;
         Ok(true)
@@ -421,7 +404,7 @@ impl Volume {
         new: &Found,
         (key, newer): (&str, &[String]),
     ) -> Result<bool> {
-        let (active, staging) = (self.files.get(old.id), &self.backing.staging);
+        let (active, staging) = (self.files.get(old.id), &self.backing.staging.file);
         let (_namespace, open) = (self.namespace.write(), active.state.lock());
         let now = unless_gone(self.backing.at(place))?;
         let Some(now) = now.filter(|now| now.id == old.id && now.meta.is_file()) else {
@@ -430,20 +413,23 @@ impl Volume {
         let is_older = |mark: &Mark| mark.object.key == key && !newer.contains(&mark.object.tag());
         let mark = Mark::read(&now.file)?.filter(is_older);
         let is_changed = state_of(mark.as_ref(), &now.meta) == State::Resident;
-        if is_changed || open.writers > 0 || now.meta.nlink() > 1 {
+        if is_changed || open.writers > 0 || now.meta.links > 1 {
             return Ok(false);
         }
         let mut kept = Attributes::read(&now.file)?;
         // Another client's bytes must not run with the rights of the old file.
         kept.mode &= 0o1777;
-        kept.extended
-            .retain(|(name, _)| name != b"security.capability");
-        (kept.atime, kept.mtime) = (Time::modified(&new.meta), Time::modified(&new.meta));
+        kept.take(CAPABILITIES);
+        (kept.atime, kept.mtime) = (new.meta.mtime, new.meta.mtime);
         kept.write(&new.file)?;
-        let _ = rustix::fs::unlinkat(staging, INCOMING, AtFlags::empty());
-        stub::name(&new.file, staging, INCOMING)?;
+        let _ = staging.unlink(INCOMING.as_ref(), false);
+        staging.link(INCOMING.as_ref(), &new.file)?;
         let folder = self.backing.open(place.folder, OFlags::PATH)?;
-        rustix::fs::renameat(staging, INCOMING, folder, &place.name)?;
+        staging.rename(
+            INCOMING.as_ref(),
+            (&folder, &place.name),
+            RenameFlags::empty(),
+        )?;
         self.nodes.keep(old, true);
         Ok(true)
     }
@@ -454,14 +440,7 @@ impl Volume {
             let (folder, is_folder) = (self.backing.find(place.folder)?, found.meta.is_dir());
             let is_shown =
                 !is_folder && Mark::read(&found.file)?.is_some_and(|it| it.object.key == key);
-            let flags = if is_folder {
-                AtFlags::REMOVEDIR
-            } else {
-                AtFlags::empty()
-            };
-            if !(is_folder || is_shown)
-                || rustix::fs::unlinkat(folder.file, &place.name, flags).is_err()
-            {
+            if !(is_folder || is_shown) || folder.file.unlink(&place.name, is_folder).is_err() {
                 break;
             }
             self.nodes.keep(found, true);

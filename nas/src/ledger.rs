@@ -1,7 +1,6 @@
 //! The versions that the volume knows, and the uploads whose outcome it may not know.
 
 use std::ops::Bound;
-use std::path::PathBuf;
 use std::sync::Arc;
 
 use anyhow::{Context as _, Result};
@@ -13,13 +12,16 @@ use redb::{
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::backing::FileId;
+use crate::disk::{Disk, FileId};
+use crate::mark::Object;
 
 type Pair = (&'static str, &'static str);
 type Definition = TableDefinition<'static, Pair, &'static [u8]>;
 
 /// [`Known`] by key and [tag](crate::mark::tag).
 const VERSIONS: Definition = TableDefinition::new("versions");
+/// The files that share a version with [`Known::file`], as a list under the same key.
+const SHARERS: Definition = TableDefinition::new("sharers");
 /// [`Intent`] by key and a unique name.
 const INTENTS: Definition = TableDefinition::new("intents");
 /// [`Progress`] under two empty strings.
@@ -29,6 +31,12 @@ const CACHE: usize = 32 << 20;
 
 /// The rows of a page.
 const PAGE: usize = 1000;
+
+/// The rows that are worth one transaction.
+pub(crate) const BATCH: usize = 10_000;
+
+/// The [`Known::unused_since_ms`] of a version whose deletion has begun.
+pub(crate) const CONDEMNED: u64 = 0;
 
 /// A version that is, or was, a file. It never appears as a new file again.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -75,9 +83,13 @@ pub(crate) type Row<T> = (String, String, T);
 
 type Rows<T> = Vec<Row<T>>;
 
+/// Whether a file may still exist.
+type MayExist<'a> = &'a dyn Fn(FileId) -> bool;
+
 /// The tables in a write transaction.
 pub(crate) struct Edit<'a> {
     versions: Table<'a, Pair, &'static [u8]>,
+    sharers: Table<'a, Pair, &'static [u8]>,
     intents: Table<'a, Pair, &'static [u8]>,
     progress: Table<'a, Pair, &'static [u8]>,
 }
@@ -127,18 +139,84 @@ fn rows<T: DeserializeOwned>(
 }
 
 impl Edit<'_> {
-    pub(crate) fn known(&self, key: &str, tag: &str) -> Result<Option<Known>> {
+    fn known(&self, key: &str, tag: &str) -> Result<Option<Known>> {
         get(&self.versions, (key, tag))
     }
 
-    pub(crate) fn set_known(&mut self, key: &str, tag: &str, known: Option<&Known>) -> Result<()> {
-        put(&mut self.versions, (key, tag), known)
+    /// Adds a version. If it is known, the files that name it stay.
+    pub(crate) fn enter(&mut self, key: &str, tag: &str, new: Known) -> Result<()> {
+        let known = self.known(key, tag)?.map(|old| Known {
+            file: old.file.or(new.file),
+            is_own: old.is_own || new.is_own,
+            ..old
+        });
+        put(&mut self.versions, (key, tag), Some(&known.unwrap_or(new)))
     }
 
-    /// Records that a file names a version, and keeps who wrote it.
-    pub(crate) fn point(&mut self, key: &str, tag: &str, file: FileId) -> Result<()> {
-        let is_own = self.known(key, tag)?.is_some_and(|known| known.is_own);
-        self.set_known(key, tag, Some(&Known::new(Some(file), is_own)))
+    pub(crate) fn forget(&mut self, key: &str, tag: &str) -> Result<()> {
+        put::<()>(&mut self.sharers, (key, tag), None)?;
+        put::<()>(&mut self.versions, (key, tag), None)
+    }
+
+    /// Records that a file names a version, and keeps the other files that may still exist.
+    fn point(&mut self, object: &Object, file: FileId, may_exist: MayExist<'_>) -> Result<()> {
+        let at = (object.key.as_str(), &*object.tag());
+        let old = match self.known(at.0, at.1)? {
+            Some(known) => known,
+            // A crash can undo the row of an upload, and then leaves its intent.
+            None => {
+                let intents = rows::<Intent>(&self.intents, (at.0, ""), |key, _| key == at.0)?;
+                let is_its = |it: &Intent| it.file == file && it.begun_ms <= object.stored_ms;
+                Known::new(None, intents.iter().any(|(.., intent)| is_its(intent)))
+            }
+        };
+        let mut others: Vec<FileId> = get(&self.sharers, at)?.unwrap_or_default();
+        others.extend(old.file);
+        others.retain(|other| *other != file && may_exist(*other));
+        put(
+            &mut self.sharers,
+            at,
+            Some(&others).filter(|it| !it.is_empty()),
+        )?;
+        put(
+            &mut self.versions,
+            at,
+            Some(&Known::new(Some(file), old.is_own)),
+        )
+    }
+
+    /// As [`Self::point`], but only if the version is known and not condemned.
+    pub(crate) fn hold(
+        &mut self,
+        object: &Object,
+        file: FileId,
+        may_exist: MayExist<'_>,
+    ) -> Result<bool> {
+        let known = self.known(&object.key, &object.tag())?;
+        let is_kept = known.is_some_and(|it| it.unused_since_ms != Some(CONDEMNED));
+        is_kept
+            .then(|| self.point(object, file, may_exist))
+            .transpose()?;
+        Ok(is_kept)
+    }
+
+    /// Sets the time since which a version is unused, if its row is still `old`.
+    pub(crate) fn set_unused(
+        &mut self,
+        key: &str,
+        tag: &str,
+        old: &Known,
+        ms: u64,
+    ) -> Result<bool> {
+        let is_same = self.known(key, tag)?.as_ref() == Some(old);
+        let new = Known {
+            unused_since_ms: Some(ms),
+            ..old.clone()
+        };
+        is_same
+            .then(|| put(&mut self.versions, (key, tag), Some(&new)))
+            .transpose()?;
+        Ok(is_same)
     }
 
     pub(crate) fn set_intent(&mut self, key: &str, name: &str, to: Option<&Intent>) -> Result<()> {
@@ -153,15 +231,15 @@ impl Edit<'_> {
 }
 
 pub(crate) struct Ledger {
-    path: PathBuf,
+    disk: Arc<dyn Disk>,
     /// Closed after a failure, such as a full disk, and opened again by the next call.
     database: Mutex<Option<Arc<Database>>>,
 }
 
 impl Ledger {
-    pub(crate) fn new(path: PathBuf) -> Self {
+    pub(crate) fn new(disk: Arc<dyn Disk>) -> Self {
         let database = Mutex::default();
-        Self { path, database }
+        Self { disk, database }
     }
 
     fn with<T>(&self, work: impl FnOnce(&Database) -> Result<T>) -> Result<T> {
@@ -170,16 +248,19 @@ impl Ledger {
             if let Some(database) = &*slot {
                 return Ok(Arc::clone(database));
             }
-            let create = || Database::builder().set_cache_size(CACHE).create(&self.path);
+            let create = || {
+                self.disk
+                    .open_ledger(Database::builder().set_cache_size(CACHE))
+            };
             let database = match create() {
                 Err(error) if is_corrupt(&error) => {
                     tracing::warn!(%error, "the ledger is corrupt; rebuilding it");
-                    std::fs::remove_file(&self.path)?;
+                    self.disk.remove_ledger()?;
                     create()?
                 }
                 other => other?,
             };
-            if database.begin_read()?.open_table(PROGRESS).is_err() {
+            if database.begin_read()?.open_table(SHARERS).is_err() {
                 transact(&database, Durability::Immediate, |_| Ok(()))?;
             }
             anyhow::Ok(Arc::clone(slot.insert(Arc::new(database))))
@@ -190,8 +271,9 @@ impl Ledger {
                 slot.take_if(|current| Arc::ptr_eq(current, &database));
             })
         });
-        let path = self.path.display();
-        result.with_context(|| format!("cannot use {path} (if it is corrupt, stop and delete it)"))
+        result.context(
+            "cannot use the volume's .enfilade/ledger (if it is corrupt, stop and delete it)",
+        )
     }
 
     /// Commits an edit durably, with all before it.
@@ -202,6 +284,50 @@ impl Ledger {
     /// Commits an edit that a crash may undo.
     pub(crate) fn note(&self, edit: impl FnOnce(&mut Edit<'_>) -> Result<()>) -> Result<()> {
         self.with(|database| transact(database, Durability::None, edit))
+    }
+
+    /// Makes all edits durable.
+    pub(crate) fn flush(&self) -> Result<()> {
+        self.edit(|edit| edit.advance(|_| {}))
+    }
+
+    /// Durably records that these files name these versions, and empties the list.
+    pub(crate) fn point(
+        &self,
+        files: &mut Vec<(Object, FileId)>,
+        may_exist: MayExist<'_>,
+    ) -> Result<()> {
+        if files.is_empty() {
+            return Ok(());
+        }
+        self.edit(|edit| {
+            (files.drain(..)).try_for_each(|(object, id)| edit.point(&object, id, may_exist))
+        })
+    }
+
+    /// The files that may name a version, from one snapshot.
+    pub(crate) fn files_of(&self, key: &str, tag: &str) -> Result<Vec<FileId>> {
+        self.with(|database| {
+            let read = database.begin_read()?;
+            let known: Option<Known> = get(&read.open_table(VERSIONS)?, (key, tag))?;
+            let others: Option<Vec<FileId>> = get(&read.open_table(SHARERS)?, (key, tag))?;
+            let last = known.and_then(|known| known.file);
+            Ok(last
+                .into_iter()
+                .chain(others.into_iter().flatten())
+                .collect())
+        })
+    }
+
+    /// Whether a version counts as used by a file.
+    pub(crate) fn is_held(&self, object: &Object, file: FileId) -> Result<bool> {
+        let (key, tag) = (&object.key, object.tag());
+        Ok(match self.known(key, &tag)? {
+            Some(known) if known.unused_since_ms.is_none() => {
+                known.file == Some(file) || self.files_of(key, &tag)?.contains(&file)
+            }
+            _ => false,
+        })
     }
 
     pub(crate) fn progress(&self) -> Result<Progress> {
@@ -291,6 +417,7 @@ fn transact(
     write.set_durability(durability)?;
     edit(&mut Edit {
         versions: write.open_table(VERSIONS)?,
+        sharers: write.open_table(SHARERS)?,
         intents: write.open_table(INTENTS)?,
         progress: write.open_table(PROGRESS)?,
     })?;
@@ -300,11 +427,46 @@ fn transact(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::model::world::World;
+
+    fn object(key: &str, version: &str) -> Object {
+        Object {
+            key: key.to_owned(),
+            version: version.to_owned(),
+            ..crate::mark::tests::sample().object
+        }
+    }
+
+    #[test]
+    fn a_version_keeps_all_its_files_and_takes_none_once_it_is_condemned() {
+        let (ledger, object) = (Ledger::new(World::new(0).disk()), object("a", "7"));
+        let [one, two, gone] = [1, 2, 3].map(|inode| FileId {
+            inode,
+            generation: 0,
+        });
+        let edit = |edit: &mut Edit<'_>| {
+            assert!(!edit.hold(&object, one, &|_| true)?, "it is unknown");
+            edit.enter("a", "7", Known::new(Some(gone), true))?;
+            let seen = edit.known("a", "7")?.unwrap();
+            assert!(
+                edit.hold(&object, one, &|_| true)? && edit.hold(&object, two, &|it| it != gone)?
+            );
+            assert!(!edit.set_unused("a", "7", &seen, CONDEMNED)?, "a file came");
+            edit.enter("a", "7", Known::new(Some(gone), false))
+        };
+        ledger.edit(edit).unwrap();
+        assert_eq!(ledger.files_of("a", "7").unwrap(), [two, one]);
+        let condemn = |edit: &mut Edit<'_>| {
+            assert!(edit.set_unused("a", "7", &Known::new(Some(two), true), CONDEMNED)?);
+            assert!(!edit.hold(&object, gone, &|_| true)?);
+            Ok(())
+        };
+        ledger.edit(condemn).unwrap();
+    }
 
     #[test]
     fn rows_are_found_by_key_and_in_order_after_a_reopening() {
-        let folder = tempfile::tempdir().unwrap();
-        let ledger = Ledger::new(folder.path().join("ledger"));
+        let ledger = Ledger::new(World::new(0).disk());
         let file = FileId {
             inode: 300,
             generation: 2,
@@ -313,10 +475,10 @@ mod tests {
         assert_eq!(postcard::to_stdvec(&own).unwrap(), [1, 0xac, 2, 2, 1, 0]);
         let edit = |edit: &mut Edit<'_>| {
             for number in 0..=PAGE {
-                edit.set_known("a", &number.to_string(), Some(&own))?;
+                edit.enter("a", &number.to_string(), own.clone())?;
             }
-            edit.point("a", "7", FileId { inode: 1, ..file })?;
-            edit.point("a/b", "null/e", file)
+            edit.point(&object("a", "7"), FileId { inode: 1, ..file }, &|_| true)?;
+            edit.point(&object("a/b", "null"), file, &|_| true)
         };
         ledger.edit(edit).unwrap();
         assert!(ledger.edit(|_| anyhow::bail!("the disk is full")).is_err());

@@ -5,36 +5,48 @@
 //! docs/internals/nas.md gives the states, the formats and the rules.
 
 mod backing;
-mod bucket;
+mod bug;
 mod catalog;
 mod clock;
+mod cluster;
 mod config;
 pub mod control;
 mod daemon;
+mod disk;
+mod expiry;
 mod file;
 mod fuse;
+mod heirs;
+mod history;
 mod import;
 mod ledger;
 mod mark;
 mod metrics;
 mod migrate;
+#[cfg(test)]
+mod model;
 mod names;
+mod namespace;
 mod nodes;
 mod parallel;
 mod pending;
+mod recover;
 mod restore;
+mod rights;
 mod space;
 mod stream;
 mod stub;
 mod survey;
-mod sys;
 mod upload;
 mod volume;
 mod walk;
 
-pub use self::bucket::{AdminApi, Cluster, Marker};
-pub use self::config::{Config, Folder, Settings};
+pub use self::cluster::Cluster;
+pub use self::cluster::marker::Marker;
+pub use self::cluster::routes::{AdminApi, OpenAdmin, Routes};
+pub use self::config::{Config, Discovery, Folder, Settings};
 pub use self::daemon::{Daemon, Stopper};
+pub use self::history::PathState;
 pub use self::restore::{Restored, restore};
 
 /// Runs the parsers on arbitrary input, for the fuzzer.
@@ -45,6 +57,8 @@ pub fn fuzz(input: &[u8]) {
         assert_eq!(mark::Mark::decode(&mark.encode()).ok(), Some(mark));
     }
     let _ = catalog::decode(input, &mut |_| Ok(()));
+    let _ = catalog::decode_index(input);
+    let _ = heirs::Unprotected::decode(input);
     let _ = fuse::with_offline_flag(input.to_vec(), true);
     if let Ok(path) = names::path_of(&String::from_utf8_lossy(input)) {
         let mut parts = path.components();

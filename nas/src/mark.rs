@@ -1,13 +1,11 @@
 //! The extended attribute that ties a file to an object.
 
-use std::fs::{File, Metadata};
 use std::io;
-use std::os::unix::fs::MetadataExt as _;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use serde::{Deserialize, Serialize};
 
-use crate::backing::{attribute, set_attribute};
+use crate::disk::{Handle, Stat};
 
 /// The attribute of a [`Mark`]. The mount hides every name that begins so.
 pub(crate) const NAME: &str = "trusted.enfilade";
@@ -18,14 +16,10 @@ pub(crate) const PIN: &str = "trusted.enfilade.pin";
 const FORMAT: u8 = 1;
 
 /// Seconds and nanoseconds of Unix time.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Time(pub(crate) i64, pub(crate) u32);
 
 impl Time {
-    pub(crate) fn now() -> Self {
-        SystemTime::now().into()
-    }
-
     pub(crate) const fn from_ms(ms: u64) -> Self {
         Self((ms / 1000) as i64, (ms % 1000) as u32 * 1_000_000)
     }
@@ -35,23 +29,6 @@ impl Time {
         let ms = |seconds: u64| seconds.saturating_mul(1000);
         let fraction = u64::from(self.1 / 1_000_000);
         u64::try_from(self.0).map_or(0, |seconds| ms(seconds).saturating_add(fraction))
-    }
-
-    pub(crate) fn accessed(meta: &Metadata) -> Self {
-        Self(meta.atime(), meta.atime_nsec() as u32)
-    }
-
-    pub(crate) fn modified(meta: &Metadata) -> Self {
-        Self(meta.mtime(), meta.mtime_nsec() as u32)
-    }
-
-    pub(crate) fn changed(meta: &Metadata) -> Self {
-        Self(meta.ctime(), meta.ctime_nsec() as u32)
-    }
-
-    /// The last read or write.
-    pub(crate) fn used(meta: &Metadata) -> Self {
-        Self::accessed(meta).max(Self::modified(meta))
     }
 }
 
@@ -79,10 +56,6 @@ impl From<Time> for SystemTime {
         let time = time.and_then(|time| time.checked_add(Duration::from_nanos(nanos.into())));
         time.unwrap_or(UNIX_EPOCH)
     }
-}
-
-pub(crate) fn now_ms() -> u64 {
-    Time::now().ms()
 }
 
 /// The place of a file's data.
@@ -152,21 +125,21 @@ impl Mark {
         mark.ok_or_else(|| io::Error::other("its mark is damaged, or from a newer release"))
     }
 
-    pub(crate) fn read(file: &File) -> io::Result<Option<Self>> {
-        let bytes = attribute(file, NAME)?;
+    pub(crate) fn read(file: &Handle) -> io::Result<Option<Self>> {
+        let bytes = file.attribute(NAME.as_ref())?;
         bytes.as_deref().map(Self::decode).transpose()
     }
 
     /// The mark of a stub; `None` for a file with local data.
-    pub(crate) fn of_stub(file: &File) -> io::Result<Option<Self>> {
+    pub(crate) fn of_stub(file: &Handle) -> io::Result<Option<Self>> {
         let Some(mark) = Self::read(file)?.filter(|mark| mark.state == State::Migrated) else {
             return Ok(None);
         };
-        Ok((file.metadata()?.len() > 0).then_some(mark))
+        Ok((file.stat()?.size > 0).then_some(mark))
     }
 
-    pub(crate) fn write(&self, file: &File) -> io::Result<()> {
-        set_attribute(file, NAME, Some(&self.encode()))
+    pub(crate) fn write(&self, file: &Handle) -> io::Result<()> {
+        file.set_attribute(NAME.as_ref(), Some(&self.encode()))
     }
 
     /// The state of a file of this size. An empty file is never a stub.
@@ -187,8 +160,8 @@ impl Mark {
 }
 
 /// The state of a regular file.
-pub(crate) fn state_of(mark: Option<&Mark>, meta: &Metadata) -> State {
-    mark.map_or(State::Resident, |mark| mark.state_at(meta.len()))
+pub(crate) fn state_of(mark: Option<&Mark>, meta: &Stat) -> State {
+    mark.map_or(State::Resident, |mark| mark.state_at(meta.size))
 }
 
 #[cfg(test)]

@@ -1,51 +1,63 @@
 //! Migration, which makes a premigrated file a stub, and recall, which reverses it.
 
-use std::fs::{File, Metadata};
 use std::io;
-use std::os::unix::fs::{FileExt as _, MetadataExt as _};
+use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
-use rustix::fs::{FallocateFlags, OFlags};
+use rustix::fs::OFlags;
 use sha2::{Digest as _, Sha256};
 
-use crate::backing::{FileId, attribute, set_attribute, set_times, unless_gone};
+use crate::backing::CAPABILITIES;
+use crate::bug::Bug;
+use crate::cluster::header;
+use crate::disk::{FileId, Handle, unless_gone};
 use crate::file::Active;
-use crate::mark::{Mark, Object, State, Time, now_ms, state_of};
-use crate::sys;
-use crate::upload::{self, Busy};
+use crate::heirs::Unprotected;
+use crate::mark::{Mark, Object, State, state_of};
+use crate::upload::source::{SPARSE_BLOCK, is_zeros, scan};
+use crate::upload::{Busy, meta};
 use crate::volume::Volume;
 
 /// A stub keeps up to this many bytes for its attributes and extents.
 pub(crate) const STUB_BYTES: u64 = 8 << 10;
 
-/// A recall leaves a hole for each block of zeros of this size.
+/// A recall writes so many bytes at once, and leaves a hole if they are zeros.
 const BLOCK: usize = 1 << 20;
 
-/// The kernel removes this attribute at any change of the data.
-const CAPABILITIES: &str = "security.capability";
-
-/// The bytes that a file occupies.
-pub(crate) fn allocated(meta: &Metadata) -> u64 {
-    meta.blocks() * 512
-}
+/// Whether a smaller file was sparse is not worth a request.
+const SPARSE_MIN: u64 = if cfg!(test) { 0 } else { 4 << 20 };
 
 /// Runs `change` on a file's data, and puts back its capabilities.
-fn keeping_capabilities<T>(file: &File, change: impl FnOnce() -> Result<T>) -> Result<T> {
-    let kept = attribute(file, CAPABILITIES)?;
+fn keeping_capabilities<T>(file: &Handle, change: impl FnOnce() -> Result<T>) -> Result<T> {
+    let kept = file.attribute(CAPABILITIES.as_ref())?;
     let result = change();
     if kept.is_some() {
-        set_attribute(file, CAPABILITIES, kept.as_deref())?;
+        file.set_attribute(CAPABILITIES.as_ref(), kept.as_deref())?;
     }
     result
 }
 
 /// Frees the blocks of a stub.
-fn punch(file: &File, mark: &Mark) -> Result<()> {
-    let flags = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
+fn punch(file: &Handle, mark: &Mark) -> Result<()> {
     let len = mark.object.size.next_multiple_of(64 << 10);
-    keeping_capabilities(file, || Ok(rustix::fs::fallocate(file, flags, 0, len)?))?;
-    Ok(set_times(file, None, Some(mark.mtime))?)
+    keeping_capabilities(file, || Ok(file.punch(len)?))?;
+    Ok(file.set_times(None, Some(mark.mtime))?)
+}
+
+/// Writes the runs of `grain` bytes that are not zeros. Returns their length.
+fn write_data(file: &Handle, (bytes, offset): (&[u8], u64), grain: usize) -> io::Result<u64> {
+    let is_data = Vec::from_iter(bytes.chunks(grain).map(|block| !is_zeros(block)));
+    let (mut start, mut written) = (0, 0);
+    for run in is_data.chunk_by(|one, next| one == next) {
+        let end = bytes.len().min(start + run.len() * grain);
+        if run[0] {
+            file.write_all_at(&bytes[start..end], offset + start as u64)?;
+            written += (end - start) as u64;
+        }
+        start = end;
+    }
+    Ok(written)
 }
 
 impl Volume {
@@ -57,12 +69,12 @@ impl Volume {
             return Ok(());
         };
         let open = active.state.lock();
-        let (meta, mark) = (file.metadata()?, Mark::read(&file)?);
+        let (meta, mark) = (file.stat()?, Mark::read(&file)?);
         let object = match (state_of(mark.as_ref(), &meta), mark) {
-            _ if meta.len() == 0 || meta.nlink() == 0 => return Ok(()),
+            _ if meta.size == 0 || meta.links == 0 => return Ok(()),
             // A crash can leave the blocks of a migration or of a recall.
-            (State::Migrated, Some(mark)) if allocated(&meta) > STUB_BYTES => {
-                file.sync_all()?;
+            (State::Migrated, Some(mark)) if meta.allocated > STUB_BYTES => {
+                file.sync()?;
                 return punch(&file, &mark);
             }
             (State::Migrated, _) => return Ok(()),
@@ -75,44 +87,48 @@ impl Volume {
             let open = active.state.lock();
             ensure!(open.opens == 0 && open.changes == changes, Busy);
             ensure!(!self.is_detaching(), "the volume is being detached");
+            ensure!(!self.is_fenced(), crate::volume::FENCED);
             Ok(open)
         };
+        let is_hasty = Bug::FreesBeforeUploadIsConfirmed.is_injected();
         // The wait comes first, so that a retry does not read the file in vain.
-        let await_backup = || match self.config.read_only {
+        let await_backup = || match self.config.read_only || is_hasty {
             true => Ok(()),
             false => self.cluster.await_backup(object.stored_ms, patience),
         };
         await_backup()?;
-        let is_same = object.hash == Some(upload::hash(&file, meta.len(), &|| check().map(drop))?);
+        let is_same = object.hash == Some(scan(&file, meta.size, &|| check().map(drop))?.hash);
         await_backup()?;
-        if !is_same || !self.cluster.has(&object)? {
+        if !is_same || !(is_hasty || self.cluster.has(&object)?) {
             self.distrust(&active, &file, &object)?;
             bail!("the file differs from its object, or that is gone; it will be uploaded again");
         }
         let _open = check()?;
-        ensure!(!sys::is_open_elsewhere(&file)?, Busy);
+        ensure!(!file.is_open_elsewhere()?, Busy);
         let mark = Mark {
             state: State::Migrated,
-            mtime: Time::modified(&file.metadata()?),
+            mtime: file.stat()?.mtime,
             object,
         };
         mark.write(&file)?;
-        file.sync_all()?;
+        file.sync()?;
         punch(&file, &mark)?;
         self.metrics.count("migrate", mark.object.size);
         Ok(())
     }
 
     /// Makes a file resident again if it is premigrated as `object`. Returns whether it was.
-    pub(crate) fn distrust(&self, active: &Active, file: &File, object: &Object) -> Result<bool> {
+    pub(crate) fn distrust(&self, active: &Active, file: &Handle, object: &Object) -> Result<bool> {
         let _open = active.state.lock();
         let mark = Mark::read(file)?;
         let mark = mark.filter(|mark| mark.state == State::Premigrated && mark.object == *object);
         if let Some(mark) = mark.as_ref().filter(|_| !self.config.read_only) {
+            let now_ms = self.clock.now_ms();
+            let _ = Unprotected::new(now_ms).write(file);
             mark.with(State::Resident).write(file)?;
             // The key is the best guess of its path.
             let place = self.locate(&object.key).map(|(place, _)| place);
-            self.pending.add(active.id, place, now_ms());
+            self.pending.add(active.id, place, now_ms);
         }
         Ok(mark.is_some())
     }
@@ -121,7 +137,15 @@ impl Volume {
     pub(crate) fn recall(&self, id: FileId) -> Result<()> {
         let active = self.files.get(id);
         let _transition = active.transition.lock();
-        let Some(file) = unless_gone(self.reopen(id, OFlags::RDWR | OFlags::NOATIME))? else {
+        active.is_recalling.store(true, SeqCst);
+        let result = self.try_recall(&active);
+        active.is_recalling.store(false, SeqCst);
+        result
+    }
+
+    fn try_recall(&self, active: &Active) -> Result<()> {
+        let Some(file) = unless_gone(self.reopen(active.id, OFlags::RDWR | OFlags::NOATIME))?
+        else {
             return Ok(());
         };
         let Some(mark) = Mark::of_stub(&file)? else {
@@ -129,45 +153,54 @@ impl Volume {
         };
         let object = &mark.object;
         ensure!(
-            file.metadata()?.len() == object.size,
+            file.stat()?.size == object.size,
             "the stub was resized outside the mount"
         );
         // A stub that is not durable yet must not lose its blocks.
-        file.sync_all()?;
+        file.sync()?;
         punch(&file, &mark)?;
         let hash = keeping_capabilities(&file, || self.fill(&file, object));
         let hash = hash.inspect_err(|_| drop(punch(&file, &mark)));
         let hash = hash.with_context(|| format!("cannot recall {:?}", object.key))?;
         // Without this, a power cut could keep the new mark and lose the data.
-        file.sync_all()?;
+        if !Bug::RecallsWithoutSync.is_injected() {
+            file.sync()?;
+        }
         let mut open = active.state.lock();
         // A client may have set the time meanwhile.
         let mut mark = Mark::read(&file)?.context("the stub has lost its mark")?;
-        set_times(&file, Some(Time::now()), Some(mark.mtime))?;
+        file.set_times(Some(self.clock.now()), Some(mark.mtime))?;
         (mark.state, mark.object.hash) = (State::Premigrated, Some(hash));
         mark.write(&file)?;
         open.stream = None;
-        file.sync_all()?;
+        file.sync()?;
         self.metrics.count("recall", mark.object.size);
         Ok(())
     }
 
+    /// The bytes that an object occupies once it is recalled, if its file was sparse.
+    pub(crate) fn sparse_size(&self, object: &Object) -> Result<Option<u64>> {
+        let found = (object.size >= SPARSE_MIN).then(|| self.cluster.metadata(object));
+        let found = found.transpose()?.unwrap_or_default();
+        Ok(header(&found, meta::DATA).and_then(|text| text.parse().ok()))
+    }
+
     /// Downloads an object into a file without blocks. Returns its verified hash.
-    fn fill(&self, file: &File, object: &Object) -> Result<[u8; 32]> {
-        let mut room = self.reserve(object.size)?;
-        let (mut digest, mut block, mut offset) = (Sha256::new(), Vec::new(), 0);
+    fn fill(&self, file: &Handle, object: &Object) -> Result<[u8; 32]> {
+        let sparse = self.sparse_size(object)?;
+        let mut room = self.reserve(sparse.unwrap_or(object.size))?;
+        let grain = sparse.map_or(BLOCK, |_| SPARSE_BLOCK);
+        let (mut digest, mut buffer, mut offset) = (Sha256::new(), Vec::new(), 0);
         self.cluster.download(object, &mut |piece| {
             digest.update(&piece);
-            block.extend_from_slice(&piece);
-            let len = block.len() as u64;
-            if block.len() >= BLOCK || offset + len == object.size {
-                if block.iter().any(|byte| *byte != 0) {
-                    file.write_all_at(&block, offset)?;
-                }
-                room.consume(len);
-                offset += len;
-                block.clear();
-            }
+            buffer.extend_from_slice(&piece);
+            let len = match offset + buffer.len() as u64 == object.size {
+                true => buffer.len(),
+                false => buffer.len() / BLOCK * BLOCK,
+            };
+            room.consume(write_data(file, (&buffer[..len], offset), grain)?);
+            offset += len as u64;
+            buffer.drain(..len);
             Ok(())
         })?;
         let hash = digest.finalize().into();
@@ -186,19 +219,8 @@ impl Volume {
         if Mark::of_stub(&file)?.is_some() && !self.nodes.is_replaced(id) {
             file.set_len(0)?;
             open.stream = None;
-            file.sync_all()?;
+            file.sync()?;
         }
         Ok(())
-    }
-
-    /// Opens a file, also one without links that a client still uses.
-    pub(crate) fn reopen(&self, id: FileId, flags: OFlags) -> io::Result<File> {
-        match self.nodes.get(id.inode) {
-            Some((known, Some(kept))) if known == id => {
-                let (path, flags) = (crate::backing::link(&kept), flags | OFlags::CLOEXEC);
-                Ok(rustix::fs::open(path, flags, rustix::fs::Mode::empty())?.into())
-            }
-            _ => self.backing.open(id, flags),
-        }
     }
 }

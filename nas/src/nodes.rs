@@ -2,12 +2,12 @@
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
-use std::fs::File;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use crate::backing::{FileId, Found, Place};
+use crate::backing::{Found, Place};
+use crate::disk::{FileId, Handle};
 
 #[derive(Default)]
 struct Node {
@@ -16,7 +16,7 @@ struct Node {
     /// The name under which it was last seen.
     place: Option<Place>,
     /// A handle cannot open an inode without links, and its number must not be reused yet.
-    kept: Option<Arc<File>>,
+    kept: Option<Handle>,
     /// Whether an object has taken its name, so that a write to it would be lost.
     is_replaced: bool,
 }
@@ -54,7 +54,7 @@ impl Nodes {
     }
 
     /// The id of an inode, and its descriptor if it may have no links.
-    pub(crate) fn get(&self, inode: u64) -> Option<(FileId, Option<Arc<File>>)> {
+    pub(crate) fn get(&self, inode: u64) -> Option<(FileId, Option<Handle>)> {
         let nodes = self.0.lock();
         let Node {
             generation, kept, ..
@@ -80,7 +80,7 @@ impl Nodes {
 
     /// Keeps an inode that has lost its last name.
     pub(crate) fn keep(&self, found: Found, is_replaced: bool) {
-        let kept = Arc::new(found.file);
+        let kept = found.file;
         self.with(found.id, |node| {
             (node.kept, node.is_replaced) = (Some(Arc::clone(&kept)), is_replaced);
         });

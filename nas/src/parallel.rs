@@ -6,15 +6,15 @@ use std::thread;
 use anyhow::{Result, ensure};
 use parking_lot::Mutex;
 
-/// The files that move at once.
-pub(crate) const WORKERS: usize = 8;
-
 /// Calls `work` for each item that `produce` sends. The first error stops both.
 pub(crate) fn feed<T: Send>(
     workers: usize,
     produce: impl FnOnce(&dyn Fn(T) -> Result<()>) -> Result<()>,
     work: impl Fn(T) -> Result<()> + Sync,
 ) -> Result<()> {
+    if workers == 1 {
+        return produce(&work);
+    }
     let (sender, receiver) = sync_channel(0);
     let (receiver, failure) = (Mutex::new(receiver), Mutex::new(None));
     let next = || receiver.lock().recv().ok();

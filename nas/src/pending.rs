@@ -1,12 +1,14 @@
 //! The files whose content is not in the bucket yet. A survey finds them again after a restart.
 
-use std::collections::HashMap;
-use std::time::{Duration, Instant};
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use crate::backing::{FileId, Place};
-use crate::mark::now_ms;
+use crate::backing::Place;
+use crate::clock::Clock;
+use crate::disk::FileId;
 
 const RETRY_MIN: Duration = Duration::from_secs(2);
 const RETRY_MAX: Duration = Duration::from_secs(600);
@@ -14,41 +16,69 @@ const RETRY_MAX: Duration = Duration::from_secs(600);
 struct Change {
     /// The time of the oldest write that the bucket lacks.
     since_ms: u64,
-    due: Instant,
+    /// When the file will have been idle for long enough, by the monotonic clock.
+    idle_at: Duration,
+    retry_at: Duration,
     place: Option<Place>,
     failures: u32,
+    /// Why its last upload has failed.
+    fault: Option<Arc<str>>,
     is_taken: bool,
 }
 
+/// A file whose upload is due.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Due {
+    pub(crate) id: FileId,
+    place: Option<Place>,
+    /// Whether it has waited for the maximum delay.
+    pub(crate) is_late: bool,
+}
+
+#[derive(Default)]
+struct Table {
+    files: HashMap<FileId, Change>,
+    /// The names with an upload under way. Their next file waits, so that uploads keep their order.
+    taken: HashSet<Place>,
+}
+
 pub(crate) struct Pending {
+    clock: Arc<dyn Clock>,
     idle: Duration,
-    files: Mutex<HashMap<FileId, Change>>,
+    max_delay: Duration,
+    table: Mutex<Table>,
 }
 
 impl Pending {
-    pub(crate) fn new(idle: Duration) -> Self {
-        let files = Mutex::default();
-        Self { idle, files }
+    pub(crate) fn new(clock: Arc<dyn Clock>, idle: Duration, max_delay: Duration) -> Self {
+        Self {
+            clock,
+            idle,
+            max_delay,
+            table: Mutex::default(),
+        }
     }
 
     /// Records a change at a time. The upload is due when the file has been idle since then.
     pub(crate) fn add(&self, id: FileId, place: Option<Place>, at_ms: u64) {
-        let age = Duration::from_millis(now_ms().saturating_sub(at_ms));
-        let due = Instant::now() + self.idle.saturating_sub(age);
-        let mut files = self.files.lock();
-        let change = files.entry(id).or_insert(Change {
+        let age = Duration::from_millis(self.clock.now_ms().saturating_sub(at_ms));
+        let idle_at = self.clock.elapsed() + self.idle.saturating_sub(age);
+        let mut table = self.table.lock();
+        let change = table.files.entry(id).or_insert(Change {
             since_ms: at_ms,
-            due,
+            idle_at,
+            retry_at: Duration::ZERO,
             place: None,
             failures: 0,
+            fault: None,
             is_taken: false,
         });
-        change.due = change.due.max(due);
+        change.idle_at = change.idle_at.max(idle_at);
         change.place = place.or(change.place.take());
     }
 
     fn with(&self, id: FileId, work: impl FnOnce(&mut Change)) {
-        self.files.lock().get_mut(&id).map(work);
+        self.table.lock().files.get_mut(&id).map(work);
     }
 
     pub(crate) fn set_place(&self, id: FileId, place: &Place) {
@@ -56,67 +86,100 @@ impl Pending {
     }
 
     pub(crate) fn place(&self, id: FileId) -> Option<Place> {
-        self.files.lock().get(&id)?.place.clone()
+        self.table.lock().files.get(&id)?.place.clone()
     }
 
     pub(crate) fn remove(&self, id: FileId) {
-        self.files.lock().remove(&id);
+        self.table.lock().files.remove(&id);
     }
 
-    /// The bucket has the content of a time, and the file has changed since.
-    pub(crate) fn advance(&self, id: FileId, to_ms: u64) {
-        self.with(id, |change| change.since_ms = to_ms);
+    /// Sets the time of the oldest write that the bucket lacks.
+    pub(crate) fn set_since(&self, id: FileId, since_ms: u64) {
+        self.with(id, |change| change.since_ms = since_ms);
+    }
+
+    /// As [`Self::set_since`], unless an older write is known.
+    pub(crate) fn backdate(&self, id: FileId, since_ms: u64) {
+        self.with(id, |change| change.since_ms = change.since_ms.min(since_ms));
+    }
+
+    pub(crate) fn set_fault(&self, id: FileId, fault: Option<Arc<str>>) {
+        self.with(id, |change| change.fault = fault);
     }
 
     /// Takes files that are due, until [`Self::give_back`].
-    pub(crate) fn take(&self, limit: usize) -> Vec<FileId> {
-        let (now, mut files) = (Instant::now(), self.files.lock());
-        let due = files.iter_mut();
-        let due = due.filter(|(_, change)| !change.is_taken && change.due <= now);
+    pub(crate) fn take(&self, limit: usize) -> Vec<Due> {
+        let (now, now_ms) = (self.clock.elapsed(), self.clock.now_ms());
+        let Table { files, taken } = &mut *self.table.lock();
         let take = |(id, change): (&FileId, &mut Change)| {
-            change.is_taken = true;
-            *id
+            let is_late = now_ms >= change.since_ms + self.max_delay.as_millis() as u64;
+            let is_due = (is_late || change.idle_at <= now) && change.retry_at <= now;
+            let place = (is_due && !change.is_taken).then(|| change.place.clone())?;
+            change.is_taken = place.clone().is_none_or(|place| taken.insert(place));
+            let id = *id;
+            change.is_taken.then_some(Due { id, place, is_late })
         };
-        due.take(limit).map(take).collect()
+        let mut due: Vec<_> = files.iter_mut().filter_map(take).take(limit).collect();
+        due.sort_by_key(|due| due.id);
+        due
     }
 
-    pub(crate) fn give_back(&self, id: FileId, has_failed: bool) {
-        self.with(id, |change| {
+    pub(crate) fn give_back(&self, due: &Due, has_failed: bool) {
+        if let Some(place) = &due.place {
+            self.table.lock().taken.remove(place);
+        }
+        let now = self.clock.elapsed();
+        self.with(due.id, |change| {
             change.failures = if has_failed { change.failures + 1 } else { 0 };
             let pause = RETRY_MIN.saturating_mul(1 << change.failures.min(16));
-            change.due = change.due.max(Instant::now() + pause.min(RETRY_MAX));
-            change.is_taken = false;
+            (change.retry_at, change.is_taken) = (now + pause.min(RETRY_MAX), false);
         });
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.files.lock().len()
+        self.table.lock().files.len()
     }
 
     /// The time of the oldest change.
     pub(crate) fn oldest_ms(&self) -> Option<u64> {
-        self.files.lock().values().map(|one| one.since_ms).min()
+        let table = self.table.lock();
+        table.files.values().map(|one| one.since_ms).min()
+    }
+
+    /// The number of files whose last upload has failed, and the cause for the oldest of them.
+    pub(crate) fn faults(&self) -> (u64, Option<String>) {
+        let table = self.table.lock();
+        let failing = table.files.values().filter(|one| one.fault.is_some());
+        let oldest = failing.clone().min_by_key(|one| one.since_ms);
+        let cause = oldest.and_then(|one| one.fault.as_deref());
+        (failing.count() as u64, cause.map(str::to_owned))
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::model::world::World;
 
     #[test]
-    fn a_further_write_delays_the_upload_and_keeps_the_age() {
-        let pending = Pending::new(Duration::from_secs(3600));
+    fn a_further_write_delays_the_upload_until_the_maximum_and_keeps_the_age() {
+        let (clock, minute) = (World::new(0), Duration::from_secs(60));
+        let pending = Pending::new(Arc::clone(&clock) as _, minute, 3 * minute);
         let [quiet, busy] = [1, 2].map(|inode| FileId {
             inode,
             generation: 0,
         });
-        pending.add(quiet, None, 2000);
-        pending.add(busy, None, 1000);
-        pending.add(busy, None, now_ms());
-        assert_eq!(pending.take(10), [quiet]);
-        assert_eq!(pending.take(10), []);
-        assert_eq!(pending.oldest_ms(), Some(1000));
+        let take = || Vec::from_iter(pending.take(10).iter().map(|due| (due.id, due.is_late)));
+        let began_ms = clock.now_ms();
+        pending.add(busy, None, began_ms);
+        pending.add(quiet, None, began_ms + 1);
+        for due in [vec![(quiet, false)], vec![], vec![(busy, true)]] {
+            clock.sleep(minute);
+            pending.add(busy, None, clock.now_ms());
+            assert_eq!(take(), due);
+        }
+        assert_eq!(pending.oldest_ms(), Some(began_ms));
         pending.remove(busy);
-        assert_eq!(pending.oldest_ms(), Some(2000));
+        assert_eq!(pending.oldest_ms(), Some(began_ms + 1));
     }
 }

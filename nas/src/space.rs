@@ -1,21 +1,19 @@
 //! Keeps the backing file system below its high watermark, by migrating the coldest files.
 
 use std::collections::BinaryHeap;
-use std::fs::{self, File};
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::SeqCst};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::Result;
 use parking_lot::Mutex;
-use rustix::fs::FallocateFlags;
 use rustix::io::Errno;
 
-use crate::backing::{FileId, Place};
-use crate::bucket::NoBackup;
+use crate::backing::Place;
+use crate::cluster::NoBackup;
+use crate::disk::{FileId, Handle, Stat};
 use crate::mark::Time;
-use crate::migrate::{STUB_BYTES, allocated};
-use crate::parallel::{self, WORKERS};
+use crate::migrate::STUB_BYTES;
 use crate::upload::Busy;
 use crate::volume::Volume;
 use crate::walk::{Visit, has_pin};
@@ -38,8 +36,7 @@ pub(crate) const BATCH_MAX: usize = 4096;
 /// A batch ends after so many consecutive failures.
 const FAILURES_MAX: u32 = 8;
 
-/// A file that is deleted when the file system is full, so that the ledger and marks can grow.
-const BALLAST: &str = "ballast";
+/// The ballast is given up when the file system is full, so that the ledger and marks can grow.
 const BALLAST_MAX: u64 = 256 << 20;
 
 #[derive(Default)]
@@ -67,16 +64,16 @@ impl Space {
 pub(crate) struct Candidate {
     pub(crate) used: Time,
     id: FileId,
-    bytes: u64,
+    pub(crate) bytes: u64,
     place: Place,
 }
 
 impl Candidate {
     pub(crate) fn of(entry: &Visit) -> Option<Self> {
         let meta = &entry.found.meta;
-        let bytes = allocated(meta);
-        (bytes > STUB_BYTES && meta.len() > 0 && !entry.is_pinned()).then(|| Self {
-            used: Time::used(meta),
+        let bytes = meta.allocated;
+        (bytes > STUB_BYTES && meta.size > 0 && !entry.is_pinned()).then(|| Self {
+            used: meta.used(),
             id: entry.found.id,
             bytes,
             place: entry.place.clone(),
@@ -107,7 +104,7 @@ impl Drop for Reservation<'_> {
 impl Volume {
     /// The bytes by which the fill, with `more` and all reservations, exceeds a watermark.
     pub(crate) fn excess(&self, percent: u8, more: u64) -> u64 {
-        self.backing.capacity().map_or(0, |capacity| {
+        self.backing.disk.capacity().map_or(0, |capacity| {
             let used = capacity.total - capacity.available + self.space.reserved.load(SeqCst);
             (used + more).saturating_sub(capacity.total / 100 * u64::from(percent))
         })
@@ -119,39 +116,40 @@ impl Volume {
     }
 
     /// Makes writers wait again if a file that was open can now end the shortage.
-    pub(crate) fn writer_left(&self, file: &File) {
+    pub(crate) fn writer_left(&self, file: &Handle) {
         let excess = self.excess(self.settings.high, 0);
-        let is_enough = |meta| allocated(&meta) >= excess;
-        if excess > 0 && !self.space.has_failed.load(SeqCst) && file.metadata().is_ok_and(is_enough)
-        {
+        let is_enough = |meta: Stat| meta.allocated >= excess;
+        if excess > 0 && !self.space.has_failed.load(SeqCst) && file.stat().is_ok_and(is_enough) {
             self.space.is_wanted.store(true, SeqCst);
         }
     }
 
     pub(crate) fn await_space(&self) {
         self.metrics.waits.inc();
-        let deadline = Instant::now() + WRITER_WAIT;
-        while self.is_short_of_space() && Instant::now() < deadline {
-            std::thread::sleep(POLL);
+        let deadline = self.clock.elapsed() + WRITER_WAIT;
+        while self.is_short_of_space() && self.clock.elapsed() < deadline {
+            self.clock.sleep(POLL);
         }
     }
 
     /// Waits until `bytes` fit. Fails with `ENOSPC` instead of filling the file system.
     pub(crate) fn reserve(&self, bytes: u64) -> io::Result<Reservation<'_>> {
         let space = &self.space;
-        if bytes > self.backing.capacity()?.total {
+        if bytes > self.backing.disk.capacity()?.total {
             return Err(Errno::NOSPC.into());
         }
         space.reserved.fetch_add(bytes, SeqCst);
         let reservation = Reservation { space, left: bytes };
-        let (deadline, fits) = (Instant::now() + RECALL_WAIT, || self.excess(100, 0) == 0);
+        let (deadline, fits) = (self.clock.elapsed() + RECALL_WAIT, || {
+            self.excess(100, 0) == 0
+        });
         if !fits() {
             space.is_wanted.store(true, SeqCst);
         }
-        while !fits() && space.may_improve() && Instant::now() < deadline {
-            std::thread::sleep(POLL);
+        while !fits() && space.may_improve() && self.clock.elapsed() < deadline {
+            self.clock.sleep(POLL);
         }
-        match self.backing.capacity()?.available > bytes {
+        match self.backing.disk.capacity()?.available > bytes {
             true => Ok(reservation),
             false => Err(Errno::NOSPC.into()),
         }
@@ -160,9 +158,9 @@ impl Volume {
     /// Frees space whenever the fill is above the high watermark, until the process ends.
     pub(crate) fn keep_space(&self) -> Result<()> {
         let (space, mut candidates) = (&self.space, Vec::new());
-        let (mut retry, mut pause) = (Instant::now(), Duration::ZERO);
+        let (mut retry, mut pause) = (self.clock.elapsed(), Duration::ZERO);
         loop {
-            std::thread::sleep(5 * POLL);
+            self.clock.sleep(5 * POLL);
             let is_wanted = space.is_wanted.load(SeqCst);
             if is_wanted {
                 space.is_stuck.store(false, SeqCst);
@@ -171,10 +169,11 @@ impl Volume {
             if self.excess(self.settings.high, 0) == 0 {
                 space.is_stuck.store(false, SeqCst);
                 space.has_failed.store(false, SeqCst);
-                (retry, pause, *space.obstacle.lock()) = (Instant::now(), Duration::ZERO, None);
+                (retry, pause, *space.obstacle.lock()) =
+                    (self.clock.elapsed(), Duration::ZERO, None);
                 self.keep_ballast(true);
-            } else if is_wanted || Instant::now() >= retry {
-                let began = Instant::now();
+            } else if is_wanted || self.clock.elapsed() >= retry {
+                let began = self.clock.elapsed();
                 let freed = self.free(&mut candidates);
                 let freed = freed.inspect_err(|error| self.report("migrate", error));
                 let is_stuck = freed.is_err() || self.excess(self.settings.high, 0) > 0;
@@ -188,9 +187,10 @@ impl Volume {
                 }
                 // A fruitless walk of a large tree must not run all the time.
                 pause = (2 * pause).clamp(Duration::from_millis(250), Duration::from_secs(5));
-                retry = Instant::now() + pause.max(began.elapsed().min(Duration::from_secs(60)));
+                retry = self.clock.elapsed()
+                    + pause.max((self.clock.elapsed() - began).min(Duration::from_secs(60)));
                 if !is_stuck {
-                    retry = Instant::now();
+                    retry = self.clock.elapsed();
                 }
             }
         }
@@ -198,16 +198,12 @@ impl Volume {
 
     /// Creates the ballast, or deletes it.
     pub(crate) fn keep_ballast(&self, is_wanted: bool) {
-        let path = self.backing.state(BALLAST);
-        if !is_wanted {
-            drop(fs::remove_file(path));
-        } else if let (Ok(file), Ok(space)) = (File::create_new(path), self.backing.capacity()) {
-            let len = (space.total / 50).min(BALLAST_MAX);
-            if self.excess(self.settings.high, len) > 0
-                || rustix::fs::fallocate(file, FallocateFlags::empty(), 0, len).is_err()
-            {
-                self.keep_ballast(false);
-            }
+        let disk = &self.backing.disk;
+        let len = disk
+            .capacity()
+            .map_or(0, |it| (it.total / 50).min(BALLAST_MAX));
+        if !is_wanted || self.excess(self.settings.high, len) == 0 {
+            let _ = disk.set_ballast(is_wanted.then_some(len));
         }
     }
 
@@ -252,8 +248,9 @@ impl Volume {
                 .at(&one.place)
                 .ok()
                 .filter(|found| found.id == one.id);
-            found.is_some_and(|found| Time::used(&found.meta) <= one.used && !has_pin(&found.file))
+            found.is_some_and(|found| found.meta.used() <= one.used && !has_pin(&found.file))
                 && matches!(self.backing.pinned_folder(one.place.folder), Ok(None))
+                && !self.files.get(one.id).is_recalling.load(SeqCst)
         };
         let (failures, freed) = (AtomicU32::new(0), AtomicU32::new(0));
         let tolerate = |result: Result<()>| match result {
@@ -277,7 +274,7 @@ impl Volume {
         let cold = || batch.iter().filter(is_unchanged);
         let each = |step: &(dyn Fn(&Candidate) -> Result<()> + Sync)| {
             failures.store(0, SeqCst);
-            parallel::each(WORKERS, cold(), |one| {
+            self.cluster.each(cold(), |one| {
                 if self.excess(99, 0) > 0 {
                     self.keep_ballast(false);
                 }
@@ -286,10 +283,7 @@ impl Volume {
         };
         let migrate = |one: &Candidate| {
             self.migrate(one.id, BACKUP_WAIT)?;
-            let after = self
-                .backing
-                .find(one.id)
-                .map(|found| allocated(&found.meta));
+            let after = self.backing.find(one.id).map(|found| found.meta.allocated);
             if after.is_ok_and(|after| after < one.bytes) {
                 freed.fetch_add(1, SeqCst);
                 self.space.has_failed.store(false, SeqCst);

@@ -5,14 +5,14 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use enfilade_remote::RemoteError;
+use futures::FutureExt as _;
 use futures::future::{BoxFuture, Shared};
-use futures::{FutureExt as _, TryStreamExt as _};
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::task::JoinError;
+use tokio_util::task::AbortOnDropHandle;
 
-use crate::bucket::{self, Cluster};
+use crate::cluster::routes::{Progress, Routes};
 use crate::mark::Object;
 
 const SPAN_MIN: u64 = 256 << 10;
@@ -24,16 +24,13 @@ const AHEAD: usize = 3;
 /// The spans that one file keeps.
 const SPANS_MAX: usize = 16;
 
-/// A read fails after this time. SMB clients give up after 60 seconds.
-const DEADLINE: Duration = Duration::from_secs(25);
-
-/// A span is dropped after this time without a read.
+/// A span is dropped after this time without a read, unless the file still receives data.
 const IDLE: Duration = Duration::from_secs(10);
 
 /// The bytes of read-ahead of all files together.
 static READ_AHEAD: Semaphore = Semaphore::const_new(192 << 20);
 
-type Download = Shared<BoxFuture<'static, Result<Arc<Vec<Bytes>>, (RemoteError, Instant)>>>;
+type Download = Shared<BoxFuture<'static, Result<Arc<Vec<Bytes>>, (String, Instant)>>>;
 
 /// A range that one request fetches.
 struct Span {
@@ -55,6 +52,8 @@ struct Spans {
 pub(crate) struct Stream {
     pub(crate) object: Arc<Object>,
     spans: Mutex<Spans>,
+    /// Under a bandwidth limit, one span may wait while others arrive.
+    progress: Arc<Progress>,
 }
 
 impl Stream {
@@ -62,6 +61,7 @@ impl Stream {
         Arc::new(Self {
             object: Arc::new(object),
             spans: Mutex::default(),
+            progress: Arc::new(Progress::new()),
         })
     }
 
@@ -70,19 +70,18 @@ impl Stream {
     }
 
     pub(crate) fn drop_idle_spans(&self) {
-        self.spans
-            .lock()
-            .all
-            .retain(|span| span.used.elapsed() < IDLE);
+        let is_receiving = self.progress.stalled() < IDLE;
+        let is_wanted = |span: &Span| is_receiving || span.used.elapsed() < IDLE;
+        self.spans.lock().all.retain(is_wanted);
     }
 
     /// Starts a read. Its result is the whole range up to the end of the file, or an error.
     pub(crate) fn read(
         &self,
-        cluster: &Cluster,
+        routes: &Arc<Routes>,
         offset: u64,
         len: u32,
-    ) -> impl Future<Output = Result<Vec<u8>, RemoteError>> + use<> {
+    ) -> impl Future<Output = Result<Vec<u8>, String>> + use<> {
         let end = offset.saturating_add(len.into()).min(self.object.size);
         let mut spans = self.spans.lock();
         spans.read += end.saturating_sub(offset);
@@ -96,7 +95,7 @@ impl Stream {
             let found = spans.all.iter().position(|span| span.range.contains(&at));
             let index = found.unwrap_or_else(|| {
                 let range = self.gap(&spans, at, (end - at).max(SPAN_MIN));
-                spans.all.push(self.fetch(cluster, range, None));
+                spans.all.push(self.fetch(routes, range, None));
                 spans.all.len() - 1
             });
             let span = &mut spans.all[index];
@@ -104,7 +103,7 @@ impl Stream {
             (span.used, span.taken) = (Instant::now(), span.taken + stop - at);
             parts.push((span.data.clone(), at - range.start..stop - range.start));
             if span.taken > SPAN_MIN / 2 {
-                self.read_ahead(cluster, &mut spans, range);
+                self.read_ahead(routes, &mut spans, range);
             }
             at = stop;
         }
@@ -129,7 +128,7 @@ impl Stream {
         start..(start + len).min(next.unwrap_or(self.object.size))
     }
 
-    fn read_ahead(&self, cluster: &Cluster, spans: &mut Spans, mut last: Range<u64>) {
+    fn read_ahead(&self, routes: &Arc<Routes>, spans: &mut Spans, mut last: Range<u64>) {
         // A short read, as for a preview, must not fetch many times its size.
         let depth = if last.end - last.start > 4 * SPAN_MIN {
             AHEAD
@@ -153,35 +152,30 @@ impl Stream {
             };
             spans
                 .all
-                .push(self.fetch(cluster, last.clone(), Some(memory)));
+                .push(self.fetch(routes, last.clone(), Some(memory)));
         }
     }
 
     fn fetch(
         &self,
-        cluster: &Cluster,
+        routes: &Arc<Routes>,
         range: Range<u64>,
         memory: Option<SemaphorePermit<'static>>,
     ) -> Span {
-        let (s3, object, wanted) = (cluster.s3.clone(), Arc::clone(&self.object), range.clone());
-        let download = async move {
-            let pieces = bucket::get(&s3, &object, wanted.clone()).await?;
-            let pieces: Vec<Bytes> = pieces.try_collect().await?;
-            let len: usize = pieces.iter().map(Bytes::len).sum();
-            match len as u64 == wanted.end - wanted.start {
-                true => Ok(Arc::new(pieces)),
-                false => Err(RemoteError::Changed("the object ends early".to_owned())),
+        let (sender, object) = (Arc::clone(routes), Arc::clone(&self.object));
+        let (progress, wanted) = (Arc::clone(&self.progress), range.clone());
+        let task = AbortOnDropHandle::new(routes.runtime.spawn(async move {
+            let mut pieces = Vec::new();
+            let take = |piece| {
+                pieces.push(piece);
+                Ok(())
+            };
+            match sender.download((&object, wanted), &progress, take).await {
+                Ok(()) => Ok(Arc::new(pieces)),
+                Err(error) => Err((format!("{error:#}"), Instant::now())),
             }
-        };
-        let task = cluster.runtime.spawn(async {
-            let late = RemoteError::Unavailable("the cluster did not respond in time".to_owned());
-            let result = tokio::time::timeout(DEADLINE, download)
-                .await
-                .unwrap_or(Err(late));
-            result.map_err(|error| (error, Instant::now()))
-        });
-        let lost =
-            |error: JoinError| Err((RemoteError::Unavailable(error.to_string()), Instant::now()));
+        }));
+        let lost = |error: JoinError| Err((error.to_string(), Instant::now()));
         let data = task.map(move |result| result.unwrap_or_else(lost));
         Span {
             range,

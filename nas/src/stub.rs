@@ -1,39 +1,43 @@
 //! Builds stubs and the folders above them, for imports and restores.
 
-use std::fs::File;
+use std::ffi::OsStr;
 use std::io;
-use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
-use rustix::fs::{AtFlags, CWD, Mode, OFlags};
 use rustix::io::Errno;
 
-use crate::backing::{Backing, Found, Place, link, set_times, unless_gone};
+use crate::backing::{Backing, Found};
+use crate::disk::{Creator, New, unless_gone};
 use crate::mark::{Mark, Object, State, Time};
-use crate::sys::Creator;
 
 impl Backing {
     /// The owner of a folder, and its permissions, which what comes from S3 inherits.
-    fn heir(&self, folder: &Found) -> io::Result<(Creator, u32)> {
-        let meta = self.holder(folder.id, &folder.file).metadata()?;
-        let (user, group, umask) = (meta.uid(), meta.gid(), 0);
-        Ok((Creator { user, group, umask }, meta.mode() & 0o777))
+    fn owner(&self, folder: &Found) -> io::Result<(Creator, u32)> {
+        let meta = self.holder(folder.id, &folder.file).stat()?;
+        let (user, group, umask) = (meta.user, meta.group, 0);
+        Ok((Creator { user, group, umask }, meta.mode & 0o777))
     }
 
-    /// Opens a folder below the root, and creates what is missing. It follows no link.
-    pub(crate) fn make_folders(&self, path: &Path, created: &dyn Fn(&Place)) -> io::Result<Found> {
+    /// Creates a folder like the one above it, unless the name is taken.
+    pub(crate) fn make_alike(&self, above: &Found, name: &OsStr) -> io::Result<()> {
+        let (creator, mode) = self.owner(above)?;
+        match above.file.make(name, New::Folder(mode), creator) {
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
+            other => other,
+        }
+    }
+
+    /// Opens a folder below the root, and creates what is missing with `make`. It follows no link.
+    pub(crate) fn make_folders(
+        &self,
+        path: &Path,
+        make: &mut dyn FnMut(&Found, &OsStr) -> io::Result<()>,
+    ) -> io::Result<Found> {
         let mut folder = self.find(self.root.id)?;
         for name in path {
             let mut next = unless_gone(self.child(&folder.file, name))?;
             if next.is_none() {
-                let (creator, mode) = self.heir(&folder)?;
-                creator.run(
-                    || match rustix::fs::mkdirat(&folder.file, name, mode.into()) {
-                        Err(Errno::EXIST) => Ok(()),
-                        other => other,
-                    },
-                )?;
-                created(&Place::new(folder.id, name));
+                make(&folder, name)?;
                 next = Some(self.child(&folder.file, name)?);
             }
             folder = next
@@ -50,13 +54,8 @@ impl Backing {
         object: Object,
         mtime: Time,
     ) -> io::Result<Found> {
-        let (creator, mode) = self.heir(folder)?;
-        let (flags, mode) = (
-            OFlags::TMPFILE | OFlags::RDWR | OFlags::CLOEXEC,
-            mode & 0o666,
-        );
-        let create = || rustix::fs::openat(&folder.file, ".", flags, Mode::from(mode));
-        let file = File::from(creator.run(create)?);
+        let (creator, mode) = self.owner(folder)?;
+        let file = folder.file.make_unnamed(mode & 0o666, creator)?;
         let size = object.size;
         let mark = Mark {
             state: if size > 0 {
@@ -70,18 +69,7 @@ impl Backing {
         // The mark comes first: a file with a size and without a mark would read as zeros.
         mark.write(&file)?;
         file.set_len(size)?;
-        set_times(&file, Some(mtime), Some(mtime))?;
+        file.set_times(Some(mtime), Some(mtime))?;
         Found::of(file)
     }
-}
-
-/// Gives an inode a name that is not taken.
-pub(crate) fn name(file: &File, folder: &File, name: impl rustix::path::Arg) -> io::Result<()> {
-    Ok(rustix::fs::linkat(
-        CWD,
-        link(file),
-        folder,
-        name,
-        AtFlags::SYMLINK_FOLLOW,
-    )?)
 }

@@ -1,16 +1,14 @@
 //! Walks a tree of the backing folder. Renames meanwhile can hide entries, or repeat them.
 
 use std::ffi::OsStr;
-use std::fs::File;
 use std::io;
-use std::mem::MaybeUninit;
-use std::os::unix::ffi::OsStrExt as _;
 use std::path::PathBuf;
 
 use anyhow::{Context as _, Result};
-use rustix::fs::{OFlags, RawDir};
+use rustix::fs::OFlags;
 
-use crate::backing::{Backing, FileId, Found, Place, attribute, is_gone, unless_gone};
+use crate::backing::{Backing, Found, Place};
+use crate::disk::{FileId, Handle, is_gone, unless_gone};
 use crate::mark::PIN;
 
 /// An entry of a tree.
@@ -29,8 +27,8 @@ impl Visit {
     }
 }
 
-pub(crate) fn has_pin(file: &File) -> bool {
-    matches!(attribute(file, PIN), Ok(Some(_)))
+pub(crate) fn has_pin(file: &Handle) -> bool {
+    matches!(file.attribute(PIN.as_ref()), Ok(Some(_)))
 }
 
 impl Backing {
@@ -52,27 +50,33 @@ impl Backing {
         id: FileId,
         visit: &mut dyn FnMut(&OsStr, Found) -> Result<()>,
     ) -> Result<()> {
-        let flags = OFlags::DIRECTORY | OFlags::NOATIME;
-        let Some(folder) = unless_gone(self.open(id, flags))? else {
+        let Some(folder) = unless_gone(self.open(id, OFlags::PATH))? else {
             return Ok(());
         };
-        let mut buffer = vec![MaybeUninit::uninit(); 32 << 10];
-        let mut entries = RawDir::new(&folder, &mut buffer);
-        while let Some(entry) = entries.next() {
-            let Some(entry) = unless_gone(entry.map_err(io::Error::from))? else {
-                break;
-            };
-            let name = OsStr::from_bytes(entry.file_name().to_bytes());
-            if name == "." || name == ".." || self.is_reserved(id, name) {
-                continue;
-            }
-            match self.child(&folder, name) {
-                Ok(found) => visit(name, found)?,
-                Err(error) if is_gone(&error) || error.raw_os_error() == Some(libc::EXDEV) => {}
-                Err(error) => return Err(error).with_context(|| format!("cannot read {name:?}")),
-            }
+        folder.names(&mut |name| match self.child(&folder, name) {
+            _ if self.is_reserved(id, name) => Ok(()),
+            Ok(found) => visit(name, found),
+            Err(error) if is_gone(&error) || error.raw_os_error() == Some(libc::EXDEV) => Ok(()),
+            Err(error) => Err(error).with_context(|| format!("cannot read {name:?}")),
+        })
+    }
+
+    /// Removes everything below a folder that no client uses.
+    pub(crate) fn empty(&self, top: &Found) -> Result<()> {
+        let (mut unlisted, mut folders) = (vec![top.id], Vec::new());
+        while let Some(id) = unlisted.pop() {
+            let folder = self.open(id, OFlags::PATH)?;
+            self.list(id, &mut |name, found| {
+                if !found.meta.is_dir() {
+                    return Ok(folder.unlink(name, false)?);
+                }
+                unlisted.push(found.id);
+                folders.push(Place::new(id, name));
+                Ok(())
+            })?;
         }
-        Ok(())
+        let remove = |at: &Place| self.open(at.folder, OFlags::PATH)?.unlink(&at.name, true);
+        Ok(folders.iter().rev().try_for_each(remove)?)
     }
 
     /// Visits everything below a folder.
@@ -82,7 +86,16 @@ impl Backing {
         visit: &mut dyn FnMut(Visit) -> Result<()>,
     ) -> Result<()> {
         let path = self.path_of(top).unwrap_or_default();
-        let mut folders = vec![(top, path, self.pinned_folder(top)?.is_some())];
+        self.walk_from((top, path, self.pinned_folder(top)?.is_some()), visit)
+    }
+
+    /// As [`Self::walk`], for a folder with its path and whether it is pinned.
+    pub(crate) fn walk_from(
+        &self,
+        top: (FileId, PathBuf, bool),
+        visit: &mut dyn FnMut(Visit) -> Result<()>,
+    ) -> Result<()> {
+        let mut folders = vec![top];
         while let Some((folder, path, inherits_pin)) = folders.pop() {
             self.list(folder, &mut |name, found| {
                 let entry = Visit {

@@ -51,6 +51,23 @@ pub struct AdminClient {
     pool: Pool,
 }
 
+/// An error response of the admin API.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Refusal {
+    /// Its status.
+    pub status: StatusCode,
+    text: String,
+}
+
+impl std::fmt::Display for Refusal {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(&self.text)
+    }
+}
+
+impl std::error::Error for Refusal {}
+
 enum Authentication {
     Signed(Signer),
     /// The current cluster token, by HTTP Basic.
@@ -204,9 +221,22 @@ impl AdminClient {
         if !status.is_success() {
             let failure = serde_json::from_slice::<ErrorBody>(&bytes);
             let text = failure.map_or_else(|_| format!("HTTP status {status}"), |f| f.error);
-            bail!("{}: {text}", self.base);
+            let text = format!("{}: {text}", self.base);
+            bail!(Refusal { status, text });
         }
         Ok(bytes)
+    }
+
+    /// The epoch in which a NAS volume is attached to a bucket. It needs no valid credentials.
+    ///
+    /// # Errors
+    /// As for [`AdminClient::get`].
+    pub async fn nas_epoch(&self, bucket: &str, volume: u64) -> Result<Option<u32>> {
+        let path = format!("/nas/{bucket}/{volume}/epoch");
+        let (status, bytes) = self.send(Method::GET, &path, Bytes::new()).await?;
+        let text = format!("{}: HTTP status {status}", self.base);
+        ensure!(status.is_success(), Refusal { status, text });
+        Ok(serde_json::from_slice(&bytes)?)
     }
 
     /// The metrics of the process, as text.

@@ -213,7 +213,7 @@ impl Directory {
     }
 
     /// The admin address of this process, once it has started.
-    pub(super) fn own_address(&self) -> Option<String> {
+    pub(crate) fn own_address(&self) -> Option<String> {
         self.own().map(|own| own.address)
     }
 

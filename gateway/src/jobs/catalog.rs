@@ -13,6 +13,8 @@ use super::spec::SUBMITTED_END;
 use super::state::TaskState;
 use super::{Bill, JobError, JobSpec, Progress, aside, slices};
 use crate::path::watermarks::{WATERMARKS, spill_revision};
+use crate::store::config::BucketConfig as _;
+use crate::store::nas::DataTiers;
 use crate::store::remotes::{self, RemoteKind};
 use crate::store::rules::{extraction, inline, lifecycle, tiering};
 
@@ -226,7 +228,9 @@ fn standing(documents: &Documents, imports: bool) -> Vec<(JobSpec, u64)> {
     // Rules may name storage classes, and then need no tier.
     let tiering = newest(tiering::KIND);
     if imports || tiering.is_some() || remotes.iter().any(|one| one.kind == RemoteKind::Tier) {
-        jobs.push((JobSpec::Tiering, tiering.unwrap_or(0)));
+        // A NAS volume's catalogs follow its data at once.
+        let rules = tiering.max(newest(DataTiers::KIND));
+        jobs.push((JobSpec::Tiering, rules.unwrap_or(0)));
     }
     if remotes.iter().any(|one| one.kind == RemoteKind::Tier) {
         jobs.push((JobSpec::Safeguards, 0));

@@ -1,17 +1,25 @@
-//! The NAS volumes of a bucket: what only the attached one may do, and the changes that all follow.
+//! The NAS volumes of a bucket: what only the attached one may do, the changes that all follow, and
+//! where the attached one's catalogs belong.
+
+use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use enfilade_core::api::document::{DocumentEdit, DocumentKey, Documents, NAS_ATTACHMENT};
+use enfilade_core::api::residency::RemoteId;
 use enfilade_core::api::root::Bucket;
 use enfilade_core::api::work::{Message, Queue};
 use enfilade_placement::BucketId;
 use serde::{Deserialize, Serialize};
 
 use super::config::BucketConfig;
+use super::rules::tiering::Policy;
 use super::{Change, Origin, Store, StoreError, StoreResult, Write};
 
 /// The prefix of the keys of a volume's marker and catalogs.
 const RESERVED: &str = ".enfilade/";
+
+/// The prefixes of what a volume needs for a restore. Other reserved keys hold files.
+const NAMESPACE: [&str; 2] = [".enfilade/catalog/", ".enfilade/volume"];
 
 /// A volume that shows the objects of a bucket as files.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -68,6 +76,34 @@ impl Volumes {
 
 pub(crate) fn is_attached(documents: &Documents, bucket: BucketId) -> bool {
     (documents.get(&DocumentKey::bucket(bucket, NAS_ATTACHMENT))).is_some()
+}
+
+/// Whether a key is that of a volume's marker, or of a part of a catalog.
+pub(crate) fn is_namespace(key: &str) -> bool {
+    NAMESPACE.iter().any(|prefix| key.starts_with(prefix))
+}
+
+/// The tiers that hold data of a bucket's attached volume, stored as JSON from level 4.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct DataTiers(pub(crate) BTreeSet<RemoteId>);
+
+impl BucketConfig for DataTiers {
+    const KIND: &'static str = "nas-tiers";
+
+    fn parse(body: &[u8]) -> Result<Self, String> {
+        serde_json::from_slice(body).map_err(|error| error.to_string())
+    }
+}
+
+/// Makes a policy keep the marker and the catalogs local, with a copy on each of `tiers`.
+pub(crate) fn protect_namespace(policy: &mut Policy, tiers: &BTreeSet<RemoteId>) {
+    for prefix in NAMESPACE {
+        let former = policy.rule_for(prefix).map(|rule| rule.copies.clone());
+        let copies: BTreeSet<_> = former.iter().flatten().chain(tiers).copied().collect();
+        let rule = policy.rules.entry(prefix.to_owned()).or_default();
+        rule.copies = copies.into_iter().collect();
+        policy.pins.insert(prefix.to_owned());
+    }
 }
 
 /// Returns a message for each volume that must learn of the write.

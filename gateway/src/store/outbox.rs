@@ -16,7 +16,6 @@ use super::event::{Event, TRANSITION};
 use super::replication::{self, Deletion, Intent, Replicated};
 use super::rules::extraction::Setting;
 use super::rules::notification::Subscriptions;
-use super::rules::tiering::Policy;
 use super::text::tags::Tags;
 use super::tier::lift::lifts;
 use super::{Store, StoreResult, Write, nas};
@@ -257,7 +256,7 @@ impl Outbox<'_> {
 
     /// Has a tiering rule copy a new version without waiting for a scan.
     fn place(&mut self) {
-        let policy = self.store.config::<Policy>(self.bucket).ok().flatten();
+        let policy = self.store.tiering_policy(self.bucket).ok().flatten();
         let rule = policy.as_ref().and_then(|policy| policy.rule_for(self.key));
         if rule.is_some_and(|rule| !rule.copies.is_empty() || rule.after_seconds == Some(0)) {
             self.queue(Queue::Placement, b"");

@@ -6,17 +6,18 @@ use enfilade_core::api::MetadataClient as _;
 use enfilade_core::api::root::RootCommand;
 use enfilade_core::api::work::Queue;
 use enfilade_gateway::nas::{Volume, Volumes};
+use enfilade_gateway::subject::Subject;
 use enfilade_iam::ROOT_ACCOUNT;
 
 use crate::lifecycle::{NONCURRENT, PAST, listed, pass, rules, shorten_day, versioned};
 use crate::support::client::call;
 use crate::support::cluster::Cluster;
 
-const EVERYTHING: &str =
+pub(crate) const EVERYTHING: &str =
     r#"{"Statement": [{"Effect": "Allow", "Action": "s3:*", "Resource": "*"}]}"#;
 
 /// Attaches volume 1 with the user `nas`, beside the read-only volume 2.
-async fn attach(cluster: &Cluster) {
+pub(crate) async fn attach(cluster: &Cluster, bucket: &str) {
     let volume = |id, user: &str| Volume {
         id,
         epoch: 1,
@@ -25,7 +26,7 @@ async fn attach(cluster: &Cluster) {
     };
     let view = cluster.metadata.watch(0, Duration::ZERO).await.unwrap();
     let volumes = Volumes(vec![volume(1, "nas"), volume(2, "reader")]);
-    let (edits, expected) = (volumes.edits(view.buckets["bucket"].id, 0), None);
+    let (edits, expected) = (volumes.edits(view.buckets[bucket].id, 0), None);
     (cluster.apply(RootCommand::EditDocuments { edits, expected })).await;
 }
 
@@ -43,7 +44,7 @@ async fn only_the_attached_volume_deletes_versions_and_it_hears_of_other_writes(
         versioned(&cluster).await,
         cluster.user("nas", Some(EVERYTHING)).await,
     );
-    attach(&cluster).await;
+    attach(&cluster, "bucket").await;
     let own = nas.put("/bucket/own", "1").await.expect(200);
     let version = own.header("x-amz-version-id");
     root.put("/bucket/other", "2").await.expect(200);
@@ -77,7 +78,7 @@ async fn lifecycle_rules_expire_nothing_in_an_attached_bucket() {
     for body in ["old", "new"] {
         client.put("/bucket/key", body).await.expect(200);
     }
-    attach(&cluster).await;
+    attach(&cluster, "bucket").await;
     let before = listed(&client, "versions", "VersionId").await;
     shorten_day(&cluster).await;
     tokio::time::sleep(Duration::from_secs(3)).await;
@@ -87,4 +88,29 @@ async fn lifecycle_rules_expire_nothing_in_an_attached_bucket() {
         .expect(200);
     assert!(pass(&cluster).await.skipped >= 2);
     assert_eq!(listed(&client, "versions", "VersionId").await, before);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_full_quota_admits_only_the_catalogs_and_the_marker_of_an_attached_volume() {
+    let cluster = Cluster::start().await;
+    let (root, nas) = (
+        versioned(&cluster).await,
+        cluster.user("nas", Some(EVERYTHING)).await,
+    );
+    root.put("/bucket/full", "1").await.expect(200);
+    let id = cluster.gateway.view().root().buckets["bucket"].id;
+    crate::quotas::set(&cluster, Subject::Bucket(id), Some(1), Some(1)).await;
+    let own = [
+        "/bucket/.enfilade/catalog/1/manifest",
+        "/bucket/.enfilade/volume",
+    ];
+    nas.put(own[0], "2").await.refused(403, "QuotaExceeded");
+    attach(&cluster, "bucket").await;
+    for path in own {
+        nas.put(path, "2").await.expect(200);
+        root.put(path, "2").await.refused(403, "AccessDenied");
+    }
+    for path in ["/bucket/file", "/bucket/.enfilade/files/1"] {
+        nas.put(path, "2").await.refused(403, "QuotaExceeded");
+    }
 }

@@ -27,7 +27,12 @@ fn id(cluster: &Cluster, bucket: &str) -> BucketId {
     cluster.gateway.view().root().buckets[bucket].id
 }
 
-async fn set(cluster: &Cluster, subject: Subject, bytes: Option<u64>, objects: Option<u64>) {
+pub(crate) async fn set(
+    cluster: &Cluster,
+    subject: Subject,
+    bytes: Option<u64>,
+    objects: Option<u64>,
+) {
     let body = serde_json::to_vec(&Quota { bytes, objects }).unwrap();
     let edit = DocumentEdit::put(subject.key(QUOTA), body);
     cluster.edit(vec![edit]).await;

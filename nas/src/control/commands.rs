@@ -1,22 +1,20 @@
 //! The commands that act on trees.
 
 use std::collections::HashSet;
-use std::os::unix::fs::MetadataExt as _;
 use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use enfilade_remote::RemoteError;
-use futures::TryStreamExt as _;
-use rustix::fs::OFlags;
 use sha2::{Digest as _, Sha256};
 
 use super::tree::Target;
 use super::{Command, Event, Health, Request, Session};
-use crate::backing::{FileId, Place, set_attribute};
-use crate::bucket::{self, NoBackup};
-use crate::mark::{Mark, Object, PIN, State, now_ms, state_of};
-use crate::volume::Volume;
+use crate::backing::Place;
+use crate::cluster::NoBackup;
+use crate::disk::FileId;
+use crate::mark::{Mark, Object, State, state_of};
+use crate::volume::{FENCED, Volume};
 use crate::walk::Visit;
 
 /// The longest wait of `migrate` for a metadata backup.
@@ -32,17 +30,24 @@ pub(super) fn is(entry: &Visit, state: State) -> bool {
 
 impl Volume {
     pub(crate) fn health(&self) -> Result<Health> {
-        let age = |since: Option<u64>| since.map_or(0, |ms| now_ms().saturating_sub(ms) / 1000);
+        let now_ms = self.clock.now_ms();
+        let age = |since: Option<u64>| since.map_or(0, |ms| now_ms.saturating_sub(ms) / 1000);
         let names = self.uncatalogued.lock();
         let since_ms = names
             .writing_since_ms
             .or(names.since_ms)
             .filter(|_| !self.config.read_only);
+        let catalog_fault = names.fault.clone();
         drop(names);
-        let capacity = self.backing.capacity()?;
+        let capacity = self.backing.disk.capacity()?;
+        let (failing_files, upload_fault) = self.pending.faults();
         Ok(Health {
             bucket: self.config.bucket.clone(),
-            fault: self.fault.lock().clone(),
+            fault: self.fault(),
+            fenced: self.is_fenced(),
+            failing_files,
+            upload_fault,
+            catalog_fault,
             used_bytes: capacity.total - capacity.available,
             total_bytes: capacity.total,
             space_fault: self.space.obstacle.lock().clone(),
@@ -55,12 +60,25 @@ impl Volume {
 }
 
 impl Session<'_> {
+    /// The folder with a node id.
+    pub(super) fn folder(&self, node: u64) -> Result<FileId> {
+        Ok(match node {
+            1 => self.volume.backing.root.id,
+            inode => self.volume.backing.find_number(inode)?.id,
+        })
+    }
+
     pub(super) fn run(&self, request: Request) -> Result<()> {
-        let (volume, root) = (self.volume, self.volume.backing.root.id);
-        let folder = match request.folder {
-            1 => root,
-            inode => volume.backing.find_number(inode)?.id,
-        };
+        let (volume, folder) = (self.volume, self.folder(request.folder)?);
+        let path = || self.path((request.folder, request.name.clone()));
+        match request.command {
+            Command::History => return self.history(&path()?),
+            Command::Recover(at_ms, _) => {
+                let to = request.to.map_or_else(path, |to| self.path(to))?;
+                return self.recover(&path()?, at_ms, &to);
+            }
+            _ => {}
+        }
         let target = match request.name {
             Some(name) => Target::Entry(Place::new(folder, name)),
             None => Target::Tree(folder),
@@ -73,6 +91,7 @@ impl Session<'_> {
             Command::Unpin => self.unpin(&target, folder)?,
             Command::Status => self.report.lock().volume = Some(volume.health()?),
             Command::Sync => {
+                ensure!(!volume.is_fenced(), FENCED);
                 volume.follow(true).context("cannot list the bucket")?;
                 self.premigrate(&target, &|_| true)?;
                 if !volume.config.read_only {
@@ -82,7 +101,9 @@ impl Session<'_> {
             }
             Command::Check(is_deep) => return self.check(&target, is_deep),
             Command::Find(expression) => return self.find(&target, &expression),
-            Command::Detach => bail!("give the mount point"),
+            Command::Detach | Command::History | Command::Recover(..) => {
+                bail!("give the mount point")
+            }
         }
         self.summarize(&target)
     }
@@ -100,9 +121,9 @@ impl Session<'_> {
                 Ok(State::Migrated) => "migrated",
                 Err(_) => "damaged",
             };
-            self.count(label, meta.len());
+            self.count(label, meta.size);
             if entry.is_pinned() {
-                self.count("pinned", meta.len());
+                self.count("pinned", meta.size);
             }
             if let (Target::Entry(_), Ok(Some(Mark { object, .. }))) = (target, mark) {
                 let fields = [
@@ -168,60 +189,9 @@ impl Session<'_> {
             .len())
     }
 
-    fn set_pin(&self, id: FileId, is_pinned: bool) -> Result<()> {
-        let (backing, value) = (&self.volume.backing, is_pinned.then_some(&b""[..]));
-        let file = backing.open(id, OFlags::RDONLY)?;
-        // A migration that has begun ends first, so that the recall finds its stub.
-        let active = self.volume.files.get(id);
-        let _transition = active.transition.lock();
-        set_attribute(backing.holder(id, &file), PIN, value)?;
-        self.volume.changed();
-        Ok(file.sync_all()?)
-    }
-
-    fn pin(&self, target: &Target) -> Result<()> {
-        if let Target::Tree(top) = target {
-            self.set_pin(*top, true)?;
-        }
-        let is_single = matches!(target, Target::Entry(_));
-        // A file with several links could otherwise migrate under another name.
-        self.visit(target, &mut |Visit { found, .. }| {
-            let is_own = found.meta.is_file() && (is_single || found.meta.nlink() > 1);
-            if is_own {
-                self.set_pin(found.id, true)
-            } else {
-                Ok(())
-            }
-        })?;
-        self.recall(target).map(drop)
-    }
-
-    fn unpin(&self, target: &Target, folder: FileId) -> Result<()> {
-        let backing = &self.volume.backing;
-        let above = match target {
-            Target::Tree(top) if *top == backing.root.id => None,
-            Target::Tree(top) => backing.pinned_folder(backing.parent(*top)?.id)?,
-            Target::Entry(_) => backing.pinned_folder(folder)?,
-        };
-        if let Some(above) = above {
-            let path = std::path::Path::new("/").join(backing.path_of(above)?);
-            bail!("cannot unpin it: the volume's folder {path:?} above it is pinned; unpin that");
-        }
-        if let Target::Tree(top) = target {
-            self.set_pin(*top, false)?;
-        }
-        self.visit(
-            target,
-            &mut |Visit { found, .. }| match crate::walk::has_pin(&found.file) {
-                true => self.set_pin(found.id, false),
-                false => Ok(()),
-            },
-        )
-    }
-
     fn check(&self, target: &Target, is_deep: bool) -> Result<()> {
         let volume = self.volume;
-        volume.cluster.wait(volume.cluster.s3.probe())?;
+        volume.cluster.bucket.probe()?;
         let wanted = |entry: &Visit| is(entry, State::Migrated) || is(entry, State::Premigrated);
         let failed = self.each_file((target, "check"), &wanted, &|Visit { found, .. }| {
             let Some(Mark { object, .. }) = Mark::read(&found.file)? else {
@@ -239,7 +209,7 @@ impl Session<'_> {
                 ),
             };
             let is_resized =
-                Mark::of_stub(&found.file)?.is_some() && found.meta.len() != object.size;
+                Mark::of_stub(&found.file)?.is_some() && found.meta.size != object.size;
             ensure!(!is_resized, "the stub was resized outside the mount");
             self.count(label, object.size);
             Ok(())
@@ -258,20 +228,17 @@ impl Session<'_> {
     /// Reads the last byte of an object, or all. Returns the label under which it counts.
     fn verify(&self, object: &Object, is_deep: bool) -> Result<&'static str> {
         let (cluster, mut digest) = (&self.volume.cluster, Sha256::new());
-        let read = match is_deep {
-            true => cluster.download(object, &mut |piece| {
+        let start = if is_deep {
+            0
+        } else {
+            object.size.saturating_sub(1)
+        };
+        let read = cluster
+            .bucket
+            .get(object, start..object.size, &mut |piece| {
                 digest.update(piece);
                 Ok(())
-            }),
-            false => cluster.wait(async {
-                let last = object.size.saturating_sub(1)..object.size;
-                bucket::get(&cluster.s3, object, last)
-                    .await?
-                    .try_collect::<Vec<_>>()
-                    .await?;
-                Ok(())
-            }),
-        };
+            });
         if let Err(error) = &read
             && let Some(RemoteError::Denied(text)) = error.downcast_ref()
             && text.contains("InvalidObjectState")

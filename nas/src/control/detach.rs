@@ -1,22 +1,20 @@
 //! Makes the backing folder a plain folder again.
 
 use std::fs;
-use std::path::Path;
 use std::sync::atomic::Ordering::SeqCst;
 
 use anyhow::{Context as _, Result, ensure};
 use rustix::mount::UnmountFlags;
 
-use super::Session;
-use super::commands::is;
 use super::tree::Target;
-use crate::backing::{Attributes, STATE, set_attribute};
-use crate::daemon::set_immutable;
-use crate::mark::{self, State};
+use super::{Paths, Session};
+use crate::backing::{Attributes, STATE};
+use crate::fuse::mounting::set_immutable;
+use crate::{heirs, mark};
 
 impl Session<'_> {
     /// Recalls everything, unmounts, and only then removes what makes the folder a volume.
-    pub(super) fn detach(&self, mount_point: &Path, is_unmounted: &mut bool) -> Result<()> {
+    pub(super) fn detach(&self, paths: &Paths, is_unmounted: &mut bool) -> Result<()> {
         let volume = self.volume;
         ensure!(
             !volume.is_detaching.swap(true, SeqCst),
@@ -24,7 +22,7 @@ impl Session<'_> {
         );
         let _no_imports = volume.importer.turn.lock();
         let unmounted = self.recall_all().and_then(|()| {
-            let unmounted = rustix::mount::unmount(mount_point, UnmountFlags::empty());
+            let unmounted = rustix::mount::unmount(&paths.mount_point, UnmountFlags::empty());
             unmounted.context("cannot unmount: stop the volume's exporters and leave its folders")
         });
         *is_unmounted = unmounted.is_ok();
@@ -32,23 +30,19 @@ impl Session<'_> {
         // A rename can have hidden a stub from the first walk.
         let _frozen = volume.namespace.write();
         self.recall_all()?;
-        self.leave(mount_point)
+        self.leave(paths)
     }
 
     fn recall_all(&self) -> Result<()> {
         let backing = &self.volume.backing;
         let (mut needed, mut seen) = (0, std::collections::HashSet::new());
         backing.walk_files(&mut |entry| {
-            use std::os::unix::fs::MetadataExt as _;
-            let is_first = entry.found.meta.nlink() == 1 || seen.insert(entry.found.id);
-            needed += if is_first && is(&entry, State::Migrated) {
-                entry.found.meta.len()
-            } else {
-                0
-            };
+            if entry.found.meta.links == 1 || seen.insert(entry.found.id) {
+                needed += self.needed(&entry)?;
+            }
             Ok(())
         })?;
-        let available = backing.capacity()?.available;
+        let available = backing.disk.capacity()?.available;
         ensure!(
             needed == 0 || needed < available,
             "cannot detach: the stubs need {needed} bytes, and {available} are free. Grow the file \
@@ -62,7 +56,15 @@ impl Session<'_> {
         Ok(())
     }
 
-    fn leave(&self, mount_point: &Path) -> Result<()> {
+    /// The marker is written first, while the volume still may.
+    fn release_bucket(&self) -> Result<()> {
+        let cluster = &self.volume.cluster;
+        let marker = cluster.marker()?.filter(|it| it.volume == cluster.volume);
+        marker.map(|it| cluster.end_volume(&it)).transpose()?;
+        cluster.detach()
+    }
+
+    fn leave(&self, paths: &Paths) -> Result<()> {
         let (volume, backing) = (self.volume, &self.volume.backing);
         let root = &backing.root;
         backing.walk(root.id, &mut |entry| {
@@ -74,41 +76,39 @@ impl Session<'_> {
                     "{:?} is still a stub: mount the volume, and repeat the command",
                     entry.path
                 );
-                self.count("resident", entry.found.meta.len());
+                self.count("resident", entry.found.meta.size);
             }
-            [mark::NAME, mark::PIN]
+            [mark::NAME, mark::PIN, heirs::NAME]
                 .iter()
-                .try_for_each(|name| set_attribute(file, name, None))?;
+                .try_for_each(|name| file.set_attribute(name.as_ref(), None))?;
             Ok(())
         })?;
         let mut visible = Attributes::read(backing.holder(root.id, &root.file))?;
-        visible
-            .extended
-            .retain(|(name, _)| name != mark::PIN.as_bytes());
-        visible.mtime = mark::Time::modified(&root.file.metadata()?);
-        rustix::fs::syncfs(&root.file)?;
+        visible.take(mark::PIN);
+        visible.mtime = root.file.stat()?.mtime;
+        backing.disk.sync()?;
         // The workers find nothing under the old name, so they cannot create files there again.
-        let (state, config) = (backing.path.join(STATE), &volume.config);
-        let removed = backing.path.join(format!("{STATE}-{}", config.id));
+        let (state, config) = (paths.backing.join(STATE), &volume.config);
+        let removed = paths.backing.join(format!("{STATE}-{}", config.id));
         fs::rename(state, &removed)?;
         fs::remove_dir_all(removed)?;
         visible.write(&root.file)?;
-        root.file.sync_all()?;
-        let _ = set_immutable(mount_point, false);
-        let next = match volume.cluster.detach() {
+        root.file.sync()?;
+        let _ = set_immutable(&paths.mount_point, false);
+        let next = match self.release_bucket() {
             Ok(()) => format!(
                 "Revoke its key with `enfilade user remove {}`.",
                 config.user
             ),
             Err(error) => format!(
-                "The cluster was not told ({error:#}): run `enfilade nas forget {}` unless \
+                "The cluster was not told ({error:#}): run `enfilade nas forget {} --force` unless \
                  another server has the volume.",
                 config.bucket
             ),
         };
         let note = format!(
             "{} is a plain folder, and the objects stay in the bucket. {next}",
-            backing.path.display()
+            paths.backing.display()
         );
         self.report.lock().notes.push(note);
         Ok(())

@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use super::tree::Target;
 use super::{Event, Session};
-use crate::backing::FileId;
+use crate::disk::FileId;
 
 /// The matches that wait together for one walk.
 const MOVED_MAX: usize = 100_000;
@@ -25,13 +25,14 @@ impl Session<'_> {
             let mut page = volume.cluster.search(expression, &after)?;
             for object in page["objects"].as_array().into_iter().flatten() {
                 let key = object["key"].as_str().unwrap_or_default();
-                for (_, tag, known) in volume.ledger.of_key(key)?.0 {
-                    let holder = volume.holder_of(key, &tag, &known)?;
-                    let Some((found, _)) =
-                        holder.filter(|(_, it)| object["etag"] == it.object.etag)
-                    else {
-                        continue;
-                    };
+                let mut holders = Vec::new();
+                for (_, tag, _) in volume.ledger.of_key(key)?.0 {
+                    holders.extend(volume.holders(key, &tag)?);
+                }
+                for (found, _) in holders
+                    .iter()
+                    .filter(|it| object["etag"] == it.1.object.etag)
+                {
                     match volume
                         .locate(key)
                         .is_some_and(|(_, there)| there.id == found.id)

@@ -4,6 +4,8 @@
 mod commands;
 mod detach;
 mod find;
+mod past;
+mod pins;
 mod tree;
 
 use std::collections::BTreeMap;
@@ -20,9 +22,11 @@ use anyhow::{Context as _, Result, bail, ensure};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-use crate::backing::{STATE, attribute, link, unless_gone};
+use crate::backing::STATE;
 use crate::daemon::Stopper;
+use crate::disk::{linux, unless_gone};
 use crate::fuse::BACKING_ATTRIBUTE;
+use crate::history::PathState;
 use crate::volume::Volume;
 
 const SOCKET: &str = "control";
@@ -50,15 +54,33 @@ pub enum Command {
     Detach,
     /// Searches with this expression.
     Find(String),
+    /// Lists the earlier states of a path, which need not exist.
+    History,
+    /// Brings back the state of a path at a time, in milliseconds of Unix time, under another path
+    /// if one is given.
+    Recover(u64, Option<OsString>),
 }
+
+/// The folders of a mounted volume.
+pub(crate) struct Paths {
+    pub(crate) backing: PathBuf,
+    pub(crate) mount_point: PathBuf,
+}
+
+/// The node id of a folder, and a path below it.
+type Address = (u64, Option<OsString>);
 
 #[derive(Serialize, Deserialize)]
 struct Request {
     command: Command,
     /// The node id of a folder.
     folder: u64,
-    /// An entry of it that is no folder; `None` for the whole tree.
+    /// An entry of it that is no folder, or a path below it that need not exist; `None` for the
+    /// whole tree.
     name: Option<OsString>,
+    /// The destination of a recovery.
+    #[serde(default)]
+    to: Option<Address>,
 }
 
 /// A number of files and their bytes.
@@ -86,7 +108,7 @@ pub enum Event {
 #[derive(Serialize, Deserialize)]
 enum Message {
     Event(Event),
-    End(Result<Report, String>),
+    End(Result<Box<Report>, String>),
 }
 
 /// The result of a command.
@@ -100,6 +122,12 @@ pub struct Report {
     /// The state of the whole volume.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub volume: Option<Health>,
+    /// The states of a path, from the oldest.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub states: Option<Vec<PathState>>,
+    /// The time of the state that was recovered, in milliseconds of Unix time.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub recovered_ms: Option<u64>,
     /// Remarks and next steps for the user.
     pub notes: Vec<String>,
 }
@@ -119,6 +147,18 @@ pub struct Health {
     pub space_fault: Option<String>,
     /// The files that wait for their upload.
     pub pending_files: u64,
+    /// Those whose last upload has failed.
+    #[serde(default)]
+    pub failing_files: u64,
+    /// The cause, for the oldest of them.
+    #[serde(default)]
+    pub upload_fault: Option<String>,
+    /// Why the last catalog has failed.
+    #[serde(default)]
+    pub catalog_fault: Option<String>,
+    /// Whether another server has taken the volume over.
+    #[serde(default)]
+    pub fenced: bool,
     /// The age of the oldest write that the bucket lacks.
     pub data_age_seconds: u64,
     /// The same for names and attributes.
@@ -130,7 +170,7 @@ pub struct Health {
 /// The path of the socket through an open folder, because an address has at most 108 bytes.
 fn address(backing: &Path) -> std::io::Result<(File, PathBuf)> {
     let state = File::open(backing.join(STATE))?;
-    let path = link(&state).join(SOCKET);
+    let path = linux::link(&state).join(SOCKET);
     Ok((state, path))
 }
 
@@ -140,14 +180,53 @@ fn write_line(mut to: &UnixStream, message: &impl Serialize) -> Result<()> {
     Ok(to.write_all(&line)?)
 }
 
+/// The nearest folder that exists on the way to a path, and the rest of the path. The last name is
+/// not followed if it is a link.
+fn nearest_folder(path: &Path) -> std::io::Result<(PathBuf, PathBuf)> {
+    let path = std::path::absolute(path)?;
+    let is_link = path.is_symlink();
+    for above in path.ancestors().skip(is_link.into()) {
+        match fs::canonicalize(above) {
+            Ok(folder) if folder.is_dir() => {
+                return Ok((folder, path.iter().skip(above.iter().count()).collect()));
+            }
+            Err(error) if error.raw_os_error() == Some(libc::ENOTCONN) => return Err(error),
+            _ => {}
+        }
+    }
+    Err(std::io::ErrorKind::NotFound.into())
+}
+
 /// The root of the mount that has a path.
 pub fn mount_point(path: &Path) -> Result<PathBuf> {
-    let path = fs::canonicalize(path)?;
+    let path = fs::canonicalize(path).or_else(|_| nearest_folder(path).map(|it| it.0))?;
     let device = fs::metadata(&path)?.dev();
     let inside = path
         .ancestors()
         .take_while(|it| it.metadata().is_ok_and(|it| it.dev() == device));
     Ok(inside.last().unwrap_or(&path).to_owned())
+}
+
+/// The backing folder of the volume that has a path, and its address there.
+fn resolve(path: &Path, must_exist: bool) -> Result<(Vec<u8>, Address)> {
+    let shown = path.display();
+    let found = match must_exist {
+        true => fs::canonicalize(path).and_then(|path| nearest_folder(&path)),
+        false => nearest_folder(path),
+    };
+    let (folder, rest) = match found {
+        Err(error) if error.raw_os_error() == Some(libc::ENOTCONN) => {
+            bail!("cannot reach {shown}: its daemon has ended; run `enfilade nas mount` again")
+        }
+        other => other.with_context(|| format!("cannot find {shown}"))?,
+    };
+    let opened = linux::open(folder).with_context(|| format!("cannot open {shown}"))?;
+    let backing = opened.attribute(BACKING_ATTRIBUTE.as_ref()).ok().flatten();
+    let backing = backing.with_context(|| {
+        format!("{shown} is not in a mounted NAS volume: give a path below its mount point")
+    })?;
+    let name = Some(rest.into_os_string()).filter(|name| !name.is_empty());
+    Ok((backing, (opened.stat()?.inode, name)))
 }
 
 /// Runs a command on a path of a mounted volume, and passes its events to `listen`.
@@ -161,26 +240,16 @@ pub fn call(
         rustix::process::geteuid().is_root(),
         "cannot manage {shown}: that needs root; use sudo"
     );
-    let path = match fs::canonicalize(path) {
-        Err(error) if error.raw_os_error() == Some(libc::ENOTCONN) => {
-            bail!("cannot reach {shown}: its daemon has ended; run `enfilade nas mount` again")
-        }
-        other => other.with_context(|| format!("cannot find {shown}"))?,
-    };
-    let (folder, name) = match (path.is_dir(), path.parent()) {
-        (false, Some(parent)) => (parent, path.file_name().map(OsStr::to_owned)),
-        _ => (path.as_path(), None),
-    };
-    let opened = File::open(folder).with_context(|| format!("cannot open {shown}"))?;
-    let backing = attribute(&opened, BACKING_ATTRIBUTE)
-        .ok()
-        .flatten()
-        .with_context(|| {
-            format!("{shown} is not in a mounted NAS volume: give a path below its mount point")
-        })?;
-    let folder = opened.metadata()?.ino();
-    // An open folder would keep the mount busy.
-    drop(opened);
+    let is_past = matches!(command, Command::History | Command::Recover(..));
+    let ((backing, (folder, name)), mut to) = (resolve(path, !is_past)?, None);
+    if let Command::Recover(_, Some(destination)) = &command {
+        let (other, found) = resolve(destination.as_ref(), false)?;
+        ensure!(
+            other == backing,
+            "cannot recover {shown} into another volume: give --to a path in the same mount"
+        );
+        to = Some(found);
+    }
     let backing = Path::new(OsStr::from_bytes(&backing));
     let connect = || address(backing).and_then(|(_state, path)| UnixStream::connect(path));
     let daemon = connect().with_context(|| format!("cannot reach the daemon of {shown}"))?;
@@ -190,20 +259,21 @@ pub fn call(
             command,
             folder,
             name,
+            to,
         },
     )?;
     for line in BufReader::new(&daemon).lines().map_while(Result::ok) {
         match serde_json::from_str(&line).context("the daemon is of another release: restart it")? {
             Message::Event(event) => listen(event)?,
-            Message::End(result) => return result.map_err(anyhow::Error::msg),
+            Message::End(result) => return result.map(|it| *it).map_err(anyhow::Error::msg),
         }
     }
     bail!("the daemon of {shown} ended during the command: mount it again, and repeat the command")
 }
 
-pub(crate) fn listen(volume: &Volume) -> Result<UnixListener> {
+pub(crate) fn listen(volume: &Volume, paths: &Paths) -> Result<UnixListener> {
     let bind = || {
-        let (_state, path) = address(&volume.backing.path)?;
+        let (_state, path) = address(&paths.backing)?;
         unless_gone(fs::remove_file(&path))?;
         UnixListener::bind(&path).or_else(|_| {
             volume.keep_ballast(false);
@@ -236,7 +306,7 @@ impl Session<'_> {
 pub(crate) fn serve(
     volume: &Arc<Volume>,
     listener: &UnixListener,
-    mount_point: &Path,
+    paths: &Paths,
     stopper: &Stopper,
 ) -> Result<()> {
     std::thread::scope(|scope| {
@@ -258,18 +328,19 @@ pub(crate) fn serve(
                             command: Command::Detach,
                             folder,
                             name,
+                            ..
                         } => {
                             ensure!(
                                 folder == 1 && name.is_none(),
                                 "cannot detach a part of a volume: give its mount point"
                             );
-                            session.detach(mount_point, &mut is_unmounted)
+                            session.detach(paths, &mut is_unmounted)
                         }
                         request => session.run(request),
                     }
                 };
                 let result = run().map_err(|error| format!("{error:#}"));
-                let end = result.clone().map(|()| session.report.into_inner());
+                let end = result.clone().map(|()| session.report.into_inner().into());
                 let _ = write_line(&client, &Message::End(end));
                 if is_unmounted {
                     stopper.stop(result.map_err(anyhow::Error::msg));

@@ -7,8 +7,9 @@ use anyhow::Result;
 use parking_lot::Mutex;
 
 use super::{Count, Event, Session};
-use crate::backing::{FileId, Place};
-use crate::parallel::{self, WORKERS};
+use crate::backing::Place;
+use crate::disk::FileId;
+use crate::parallel;
 use crate::upload::Busy;
 use crate::walk::Visit;
 
@@ -72,12 +73,12 @@ impl Session<'_> {
         };
         let (mut total, tally) = (Count::default(), Mutex::<Tally>::default());
         files(&mut |entry| {
-            (total.files, total.bytes) = (total.files + 1, total.bytes + entry.found.meta.len());
+            (total.files, total.bytes) = (total.files + 1, total.bytes + entry.found.meta.size);
             Ok(())
         })?;
         self.send(Event::Progress(stage.to_owned(), Count::default(), total))?;
         parallel::feed(
-            WORKERS,
+            self.volume.cluster.bucket.workers(),
             |send| files(&mut |entry| send(entry)),
             |entry: Visit| {
                 let (began, mut result) = (Instant::now(), step(&entry));
@@ -89,18 +90,18 @@ impl Session<'_> {
                 }
                 let mut tally = tally.lock();
                 tally.done.files += 1;
-                tally.done.bytes += entry.found.meta.len();
+                tally.done.bytes += entry.found.meta.size;
                 tally.in_a_row = if result.is_ok() {
                     0
                 } else {
                     tally.in_a_row + 1
                 };
                 if let Err(error) = result {
-                    if tally.in_a_row > OUTAGE && self.volume.fault.lock().is_some() {
+                    if tally.in_a_row > OUTAGE && self.volume.fault().is_some() {
                         return Err(error);
                     }
                     tally.failed.insert(entry.found.id);
-                    self.count("failed", entry.found.meta.len());
+                    self.count("failed", entry.found.meta.size);
                     let path = entry.path.to_string_lossy().into_owned();
                     self.send(Event::Problem(path, format!("{error:#}")))?;
                 }

@@ -1,18 +1,16 @@
 //! The attributes that the mount shows, and their changes. A stub looks like a file without holes.
 
 use std::ffi::OsStr;
-use std::fs::{self, File, Metadata, Permissions};
 use std::io;
 use std::os::unix::ffi::{OsStrExt as _, OsStringExt as _};
-use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown};
 use std::time::UNIX_EPOCH;
 
 use fuser::{FileAttr, FileType, INodeNo, TimeOrNow};
-use rustix::fs::{OFlags, XattrFlags};
+use rustix::fs::XattrFlags;
 use rustix::io::Errno;
 
 use super::Mount;
-use crate::backing::{FileId, attribute, attribute_names, link, set_times};
+use crate::disk::{FileId, Handle, Stat, linux};
 use crate::mark::{self, Mark, State, Time};
 
 /// Any path of a mount has this attribute. It gives root the path of the backing folder.
@@ -78,14 +76,14 @@ fn time(time: TimeOrNow) -> Time {
 impl Mount {
     pub(super) fn stat(&self, node: INodeNo) -> io::Result<FileAttr> {
         let (id, file) = self.reach(node)?;
-        self.attributes(id, &file, file.metadata()?)
+        self.attributes(id, &file, file.stat()?)
     }
 
     pub(super) fn attributes(
         &self,
         id: FileId,
-        file: &File,
-        mut meta: Metadata,
+        file: &Handle,
+        mut meta: Stat,
     ) -> io::Result<FileAttr> {
         let backing = &self.volume.backing;
         // A damaged mark fails the open. The file can still be listed and deleted.
@@ -96,62 +94,67 @@ impl Mount {
             .is_some_and(|mark| mark.state == State::Premigrated)
         {
             // A recall may have ended since `meta` was read, and a migration may have begun.
-            meta = file.metadata()?;
+            meta = file.stat()?;
             mark = read();
         }
-        let stub = mark.filter(|mark| mark.state_at(meta.len()) == State::Migrated);
+        let stub = mark.filter(|mark| mark.state_at(meta.size) == State::Migrated);
         let root = (id == backing.root.id)
-            .then(|| backing.holder(id, file).metadata())
+            .then(|| backing.holder(id, file).stat())
             .transpose()?;
         let rights = root.as_ref().unwrap_or(&meta);
         Ok(FileAttr {
             ino: backing.node(id.inode),
-            size: meta.len(),
+            size: meta.size,
             blocks: if stub.is_some() {
-                meta.len().div_ceil(4096) * 8
+                meta.size.div_ceil(4096) * 8
             } else {
-                meta.blocks()
+                meta.allocated / 512
             },
-            atime: Time::accessed(&meta).into(),
-            mtime: stub.map_or(Time::modified(&meta), |mark| mark.mtime).into(),
-            ctime: Time::changed(&meta).into(),
+            atime: meta.atime.into(),
+            mtime: stub.map_or(meta.mtime, |mark| mark.mtime).into(),
+            ctime: meta.ctime.into(),
             crtime: UNIX_EPOCH,
-            kind: kind(meta.mode()),
-            perm: (rights.mode() & 0o7777) as u16,
-            nlink: meta.nlink() as u32 - u32::from(root.is_some() && meta.nlink() > 2),
-            uid: rights.uid(),
-            gid: rights.gid(),
-            rdev: meta.rdev() as u32,
-            blksize: meta.blksize() as u32,
+            kind: kind(meta.mode),
+            perm: (rights.mode & 0o7777) as u16,
+            nlink: meta.links as u32 - u32::from(root.is_some() && meta.links > 2),
+            uid: rights.user,
+            gid: rights.group,
+            rdev: meta.device as u32,
+            blksize: meta.block_size,
             flags: 0,
         })
     }
 
     pub(super) fn change(&self, node: INodeNo, change: &Change) -> io::Result<()> {
         let (volume, (id, file)) = (&self.volume, self.reach(node)?);
-        let holder = link(volume.backing.holder(id, &file));
+        let holder = volume.backing.holder(id, &file);
+        volume.check_fence()?;
         volume.changed();
         if let Some(size) = change.size {
-            self.resize(id, size)?;
+            volume.resize(id, size, &|| self.recall_under_lock(id))?;
         }
         // A request without fields is a `chown` that changes nothing but the ctime.
         let has_times = change.atime.is_some() || change.mtime.is_some();
         let is_empty = change.mode.is_none() && change.size.is_none() && !has_times;
         if is_empty || change.user.is_some() || change.group.is_some() {
-            chown(&holder, change.user, change.group)?;
+            holder.set_owner(change.user, change.group)?;
         }
         if let Some(mode) = change.mode {
-            fs::set_permissions(&holder, Permissions::from_mode(mode & 0o7777))?;
+            holder.set_mode(mode)?;
         }
         if has_times {
             let active = volume.files.get(id);
             let _open = active.state.lock();
-            set_times(&file, change.atime.map(time), change.mtime.map(time))?;
+            file.set_times(change.atime.map(time), change.mtime.map(time))?;
             if let Some(mtime) = change.mtime.filter(|_| node != INodeNo::ROOT)
                 && let Ok(Some(stub)) = Mark::of_stub(&file)
             {
                 let is_now = mtime == TimeOrNow::Now;
-                let mtime = if is_now { Time::now() } else { time(mtime) };
+                let mtime = if is_now {
+                    volume.clock.now()
+                } else {
+                    time(mtime)
+                };
                 Mark { mtime, ..stub }.write(&file)?;
             }
         }
@@ -162,35 +165,15 @@ impl Mount {
         }
     }
 
-    fn resize(&self, id: FileId, size: u64) -> io::Result<()> {
-        let (volume, active) = (&self.volume, self.volume.files.get(id));
-        loop {
-            let mut open = active.state.lock();
-            let file = volume.reopen(id, OFlags::RDWR)?;
-            let Some(stub) = Mark::of_stub(&file)? else {
-                volume.permit_write(id, &mut open, &file)?;
-                return file.set_len(size);
-            };
-            if volume.nodes.is_replaced(id) {
-                return Err(Errno::STALE.into());
-            } else if stub.object.size == size {
-                let mtime = Time::now();
-                return Mark { mtime, ..stub }.write(&file);
-            }
-            drop((file, open));
-            match size {
-                0 => volume.empty_stub(id)?,
-                _ => self.recall(id)?,
-            }
-        }
-    }
-
     pub(super) fn attribute(&self, node: INodeNo, name: &OsStr) -> io::Result<Vec<u8>> {
         let (backing, (id, file)) = (&self.volume.backing, self.reach(node)?);
         if name == BACKING_ATTRIBUTE {
-            return Ok(backing.path.clone().into_os_string().into_vec());
+            return Ok(self.backing_path.clone().into_os_string().into_vec());
         }
-        let mut value = attribute(backing.holder(id, &file), name)?.filter(|_| !is_private(name));
+        let mut value = backing
+            .holder(id, &file)
+            .attribute(name)?
+            .filter(|_| !is_private(name));
         if name == DOS_FLAGS && matches!(Mark::of_stub(&file), Ok(Some(_))) {
             // The oldest form is the flags as text: offline, and to be archived.
             let flagged = value.map(|value| with_offline_flag(value, true));
@@ -201,7 +184,7 @@ impl Mount {
 
     pub(super) fn attribute_names(&self, node: INodeNo, is_root: bool) -> io::Result<Vec<u8>> {
         let (id, file) = self.reach(node)?;
-        let mut names = attribute_names(self.volume.backing.holder(id, &file))?;
+        let mut names = self.volume.backing.holder(id, &file).attribute_names()?;
         names.retain(|name| {
             !is_private(name) && (is_root || !name.as_bytes().starts_with(b"trusted."))
         });
@@ -219,7 +202,8 @@ impl Mount {
         value: Option<(&[u8], i32)>,
     ) -> io::Result<()> {
         let (backing, (id, file)) = (&self.volume.backing, self.reach(node)?);
-        let holder = link(backing.holder(id, &file));
+        let holder = linux::link(linux::file(backing.holder(id, &file)));
+        self.volume.check_fence()?;
         match value {
             _ if is_private(name) => return Err(Errno::PERM.into()),
             None => rustix::fs::removexattr(holder, name)?,

@@ -1,32 +1,55 @@
 //! Open files. The kernel reads and writes those with passthrough itself.
+//!
+//! The kernel locks a file during a write or a truncation. A rename of it then waits with its folder
+//! and all moves between folders locked, so a recall waits in OPEN where it can, and else gives way.
 
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt as _;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
+use std::time::Duration;
 
-use fuser::{BackingId, FileHandle, FopenFlags, OpenFlags, ReplyData};
-use rustix::fs::{OFlags, SeekFrom};
+use fuser::{BackingId, FileHandle, FopenFlags, OpenAccMode, OpenFlags, ReplyData};
+use rustix::fs::SeekFrom;
 use rustix::io::Errno;
 
 use super::{Mount, respond};
-use crate::backing::{FileId, set_times};
-use crate::file::Active;
-use crate::mark::{Mark, Time, now_ms};
+use crate::backing::Place;
+use crate::disk::{FileId, Handle, linux};
+use crate::file::Opened;
+use crate::mark::Mark;
 use crate::stream::Stream;
+use crate::volume::Volume;
+
+/// A recall under a file's lock tests this often whether its folder is locked for this long.
+const PROBE: Duration = Duration::from_secs(1);
 
 /// Without `FOPEN_KEEP_CACHE`: writes with passthrough leave stale pages in the cache of the node.
 pub(super) const FLAGS: FopenFlags = FopenFlags::empty();
 
-#[derive(Clone)]
-pub(super) struct Handle {
-    active: Arc<Active>,
-    writes: bool,
+/// A handle, and the backing file if the kernel is to use that.
+pub(super) type Granted = (FileHandle, Option<Arc<BackingId>>);
+
+/// Whether an open is about to change a part of the file. Many programs open for reading and
+/// writing but only read, and `touch` asks not to wait.
+pub(super) fn will_write(flags: OpenFlags) -> bool {
+    let appends = flags.acc_mode() == OpenAccMode::O_RDWR && flags.0 & libc::O_APPEND != 0;
+    (appends || flags.acc_mode() == OpenAccMode::O_WRONLY)
+        && flags.0 & (libc::O_TRUNC | libc::O_NONBLOCK) == 0
 }
 
-/// A handle, and the backing file if the kernel is to use that.
-pub(super) type Opened = (FileHandle, Option<Arc<BackingId>>);
+/// Recalls a stub for a client. Any failure but a lack of space is `EIO`.
+pub(super) fn recall(volume: &Volume, id: FileId) -> io::Result<()> {
+    volume.recall(id).map_err(|error| {
+        volume.report("recall", &error);
+        match error.downcast_ref().and_then(io::Error::raw_os_error) {
+            Some(libc::ENOSPC) => Errno::NOSPC.into(),
+            _ => Errno::IO.into(),
+        }
+    })
+}
 
 /// Writes as much as fits.
 pub(super) fn write(file: &File, data: &[u8], offset: u64, flags: OpenFlags) -> io::Result<u32> {
@@ -42,92 +65,60 @@ pub(super) fn write(file: &File, data: &[u8], offset: u64, flags: OpenFlags) -> 
 }
 
 impl Mount {
-    fn handle(&self, handle: FileHandle) -> io::Result<Handle> {
-        Ok(self
-            .handles
-            .read()
-            .get(&handle.0)
-            .cloned()
-            .ok_or(Errno::BADF)?)
+    pub(super) fn handle(&self, handle: FileHandle) -> io::Result<Opened> {
+        let opened = self.handles.read().get(&handle.0).cloned();
+        Ok(opened.ok_or(Errno::BADF)?)
     }
 
+    pub(super) fn is_stub(&self, node: fuser::INodeNo) -> bool {
+        let mark = self.reach(node).and_then(|(_, file)| Mark::of_stub(&file));
+        matches!(mark, Ok(Some(_)))
+    }
+
+    /// Opens a file for the user `user`, and empties it if the flags say so.
     pub(super) fn open(
         &self,
         id: FileId,
-        writes: bool,
+        (flags, user): (OpenFlags, u32),
         register: impl FnOnce(&File) -> io::Result<BackingId>,
-    ) -> io::Result<Opened> {
-        let (volume, active) = (&self.volume, self.volume.files.get(id));
-        let mut open = active.state.lock();
-        if writes && volume.nodes.is_replaced(id) {
-            return Err(Errno::STALE.into());
-        }
-        let reader = match &open.reader {
-            Some(reader) => Arc::clone(reader),
-            None => Arc::new(volume.reopen(id, OFlags::RDONLY)?),
+    ) -> io::Result<Granted> {
+        let register = |file: &Handle| {
+            let is_offered = self.has_passthrough.load(Relaxed);
+            is_offered.then(|| register(linux::file(file)).ok())?
         };
-        let stream = match open.opens {
-            0 => Mark::of_stub(&reader)?.map(|mark| Stream::new(mark.object)),
-            _ => open.stream.clone(),
-        };
-        if stream
-            .as_ref()
-            .is_some_and(|it| reader.metadata().ok().map(|it| it.len()) != Some(it.object.size))
-        {
-            return Err(Errno::IO.into());
+        let writes = flags.acc_mode() != OpenAccMode::O_RDONLY;
+        let opened = self.volume.open(id, writes, register)?;
+        if flags.0 & libc::O_TRUNC != 0 {
+            let emptied = self.empty(id, user);
+            emptied.inspect_err(|_| self.volume.close(&opened))?;
         }
-        if writes && stream.is_none() {
-            volume.permit_write(id, &mut open, &reader)?;
-        }
-        // A mapping of a stub with passthrough would read zeros.
-        if open.opens == 0 && stream.is_none() && self.has_passthrough.load(Relaxed) {
-            open.passthrough = register(&reader).ok().map(Arc::new);
-        }
-        (open.reader, open.stream) = (Some(reader), stream);
-        open.opens += 1;
-        open.writers += u32::from(writes);
-        let (number, passthrough) = (
-            self.next_handle.fetch_add(1, Relaxed),
-            open.passthrough.clone(),
-        );
-        drop(open);
-        self.handles
-            .write()
-            .insert(number, Handle { active, writes });
+        let passthrough = opened.active.state.lock().passthrough.clone();
+        let number = self.next_handle.fetch_add(1, Relaxed);
+        self.handles.write().insert(number, opened);
         Ok((FileHandle(number), passthrough))
     }
 
-    pub(super) fn close(&self, handle: FileHandle) {
-        let Some(Handle { active, writes }) = self.handles.write().remove(&handle.0) else {
-            return;
-        };
-        let (volume, mut open) = (&self.volume, active.state.lock());
-        open.opens -= 1;
-        open.writers -= u32::from(writes);
-        if writes && open.is_resident {
-            volume.pending.add(active.id, None, now_ms());
-        }
-        if open.writers == 0 {
-            open.writer = None;
-            if let Some(file) = open.reader.as_ref().filter(|_| writes) {
-                volume.writer_left(file);
-            }
-        }
-        if open.opens > 0 {
-            return;
-        }
-        let (reader, stream) = (open.reader.take(), open.stream.take());
-        (open.passthrough, open.sync_error) = (None, None);
-        if let Some((reader, stream)) = reader.zip(stream).filter(|(_, it)| it.is_mostly_read()) {
-            let _ = set_times(&reader, Some(Time::now()), None);
-            if volume.excess(volume.settings.low, stream.object.size) == 0 {
-                let _ = volume.recalls.try_send(active.id);
-            }
+    fn empty(&self, id: FileId, user: u32) -> io::Result<()> {
+        let volume = &self.volume;
+        volume.resize(id, 0, &|| recall(volume, id))?;
+        volume.changed();
+        // The daemon's own truncation keeps the set-id bits, which a user's clears.
+        let file = volume.reopen(id, rustix::fs::OFlags::PATH)?;
+        let mode = file.stat()?.mode;
+        let cleared = mode & if mode & 0o010 == 0 { 0o4000 } else { 0o6000 };
+        match user != 0 && cleared != 0 {
+            true => file.set_mode(mode & !cleared),
+            false => Ok(()),
         }
     }
 
+    pub(super) fn close(&self, handle: FileHandle) {
+        let opened = self.handles.write().remove(&handle.0);
+        opened.inspect(|opened| self.volume.close(opened));
+    }
+
     /// The descriptor of an open file, and its stream if it is a stub.
-    fn source(&self, handle: FileHandle) -> io::Result<(Arc<File>, Option<Arc<Stream>>)> {
+    fn source(&self, handle: FileHandle) -> io::Result<(Handle, Option<Arc<Stream>>)> {
         let active = self.handle(handle)?.active;
         let open = active.state.lock();
         Ok((open.reader.clone().ok_or(Errno::BADF)?, open.stream.clone()))
@@ -136,22 +127,22 @@ impl Mount {
     /// A short reply would end the file, so anything but the whole range is an error.
     pub(super) fn read(&self, handle: FileHandle, offset: u64, size: u32, reply: ReplyData) {
         respond!(reply, self.source(handle), (file, stream) => match stream {
-            None => respond!(reply, read_local(&file, offset, size), data => reply.data(&data)),
+            None => respond!(reply, read_local(linux::file(&file), offset, size), data => reply.data(&data)),
             Some(stream) => self.read_stub(&stream, offset, size, reply),
         });
     }
 
     fn read_stub(&self, stream: &Stream, offset: u64, size: u32, reply: ReplyData) {
         let volume = Arc::clone(&self.volume);
-        let read = stream.read(&volume.cluster, offset, size);
-        self.volume.cluster.runtime.spawn(async move {
+        let read = stream.read(&self.routes, offset, size);
+        self.routes.runtime.spawn(async move {
             match read.await {
                 Ok(data) => {
                     volume.metrics.count("stream", data.len() as u64);
                     reply.data(&data);
                 }
                 Err(error) => {
-                    volume.report("stream", &error.into());
+                    volume.report("stream", &anyhow::Error::msg(error));
                     reply.error(fuser::Errno::EIO);
                 }
             }
@@ -159,35 +150,47 @@ impl Mount {
     }
 
     /// The descriptor with which to write an open file; `None` while it is a stub.
-    pub(super) fn writable(&self, handle: FileHandle) -> io::Result<Option<Arc<File>>> {
-        let active = self.handle(handle)?.active;
-        let mut open = active.state.lock();
-        if open.stream.is_some() {
-            return Ok(None);
-        }
-        let writer = match &open.writer {
-            Some(writer) => Arc::clone(writer),
-            None => Arc::new(self.volume.reopen(active.id, OFlags::RDWR)?),
-        };
-        if !open.is_resident {
-            self.volume.permit_write(active.id, &mut open, &writer)?;
-        }
-        Ok(Some(Arc::clone(open.writer.insert(writer))))
+    pub(super) fn writable(&self, handle: FileHandle) -> io::Result<Option<Handle>> {
+        self.volume.writable(&self.handle(handle)?.active)
     }
 
-    /// Recalls a stub for a client. Any failure but a lack of space is `EIO`.
-    pub(super) fn recall(&self, id: FileId) -> io::Result<()> {
-        self.volume.recall(id).map_err(|error| {
-            self.volume.report("recall", &error);
-            match error.downcast_ref().and_then(io::Error::raw_os_error) {
-                Some(libc::ENOSPC) => Errno::NOSPC.into(),
-                _ => Errno::IO.into(),
+    fn start<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Volume) -> T + Send + 'static,
+    ) -> io::Result<Receiver<T>> {
+        let (volume, (sender, result)) = (Arc::clone(&self.volume), sync_channel(1));
+        std::thread::Builder::new().spawn(move || drop(sender.send(work(&volume))))?;
+        Ok(result)
+    }
+
+    /// Recalls a stub whose lock the kernel holds. If that comes to block its folder, the request
+    /// ends with `EINTR`, which programs repeat, and the recall goes on.
+    pub(super) fn recall_under_lock(&self, id: FileId) -> io::Result<()> {
+        let done = self.start(move |volume| recall(volume, id))?;
+        loop {
+            match done.recv_timeout(PROBE) {
+                Err(RecvTimeoutError::Timeout) => {}
+                other => return other.unwrap_or(Err(Errno::IO.into())),
             }
-        })
+            // The kernel takes the folder's lock to invalidate a name, even an unused one.
+            let probe = move |volume: &Volume| {
+                let folder = volume.nodes.place(id).map(|place| place.folder);
+                folder.inspect(|it| volume.invalidate(&Place::new(*it, ".enfilade-probe")));
+            };
+            if self.start(probe)?.recv_timeout(PROBE).is_err() {
+                return done.try_recv().unwrap_or(Err(Errno::INTR.into()));
+            }
+        }
     }
 
-    pub(super) fn recall_for(&self, handle: FileHandle) -> io::Result<Arc<File>> {
-        self.recall(self.handle(handle)?.active.id)?;
+    /// The descriptor with which to write an open stub, after its recall. The writeback of a
+    /// mapping holds no lock, and nobody would repeat it.
+    pub(super) fn recall_for(&self, handle: FileHandle, is_writeback: bool) -> io::Result<Handle> {
+        let id = self.handle(handle)?.active.id;
+        match is_writeback {
+            true => recall(&self.volume, id)?,
+            false => self.recall_under_lock(id)?,
+        }
         Ok(self.writable(handle)?.ok_or(Errno::IO)?)
     }
 
@@ -197,13 +200,20 @@ impl Mount {
             ((_, Some(stream)), _) if offset >= stream.object.size => Err(Errno::NXIO.into()),
             ((_, Some(_)), true) => Ok(offset),
             ((_, Some(stream)), false) => Ok(stream.object.size),
-            ((file, None), true) => Ok(rustix::fs::seek(file, SeekFrom::Data(offset))?),
-            ((file, None), false) => Ok(rustix::fs::seek(file, SeekFrom::Hole(offset))?),
+            ((file, None), true) => Ok(rustix::fs::seek(
+                linux::file(&file),
+                SeekFrom::Data(offset),
+            )?),
+            ((file, None), false) => Ok(rustix::fs::seek(
+                linux::file(&file),
+                SeekFrom::Hole(offset),
+            )?),
         }
     }
 
     pub(super) fn sync(&self, handle: FileHandle, only_data: bool) -> io::Result<()> {
-        let (active, (file, _)) = (self.handle(handle)?.active, self.source(handle)?);
+        let (Opened { active, writes }, (file, _)) = (self.handle(handle)?, self.source(handle)?);
+        let file = linux::file(&file);
         let result = if only_data {
             file.sync_data()
         } else {
@@ -214,6 +224,8 @@ impl Mount {
             .err()
             .map(|error| error.raw_os_error().unwrap_or(libc::EIO));
         open.sync_error = error.or(open.sync_error);
+        // Writes with passthrough cannot be refused, so this is where their program learns of it.
+        writes.then(|| self.volume.check_fence()).transpose()?;
         open.sync_error
             .map_or(Ok(()), |error| Err(io::Error::from_raw_os_error(error)))
     }

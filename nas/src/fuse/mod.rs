@@ -5,13 +5,14 @@
 
 mod attributes;
 mod data;
+pub(crate) mod mounting;
 mod tree;
 
 use std::collections::HashMap;
 use std::ffi::OsStr;
-use std::fs::File;
 use std::io;
-use std::path::Path;
+use std::os::unix::ffi::OsStrExt as _;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, SystemTime};
@@ -23,14 +24,14 @@ use fuser::{
     TimeOrNow, WriteFlags,
 };
 use parking_lot::RwLock;
-use rustix::fs::{AtFlags, FileType, Mode, OFlags};
+use rustix::fs::OFlags;
 
 use self::attributes::Change;
 pub(crate) use self::attributes::{BACKING_ATTRIBUTE, with_offline_flag};
-use self::data::Handle;
 use self::tree::Entry;
-use crate::backing::FileId;
-use crate::sys::Creator;
+use crate::cluster::routes::Routes;
+use crate::disk::{Creator, FileId, Handle, New, linux};
+use crate::file::Opened;
 use crate::volume::Volume;
 
 /// Only the daemon changes the backing folder, but a write through a mapping passes it by.
@@ -41,15 +42,19 @@ pub(crate) struct Overlay(Arc<Mount>);
 
 struct Mount {
     volume: Arc<Volume>,
-    handles: RwLock<HashMap<u64, Handle>>,
+    routes: Arc<Routes>,
+    backing_path: PathBuf,
+    handles: RwLock<HashMap<u64, Opened>>,
     next_handle: AtomicU64,
     has_passthrough: AtomicBool,
 }
 
 impl Overlay {
-    pub(crate) fn new(volume: Arc<Volume>) -> Self {
+    pub(crate) fn new(volume: Arc<Volume>, routes: Arc<Routes>, backing_path: PathBuf) -> Self {
         Self(Arc::new(Mount {
             volume,
+            routes,
+            backing_path,
             handles: RwLock::default(),
             next_handle: AtomicU64::new(1),
             has_passthrough: AtomicBool::new(false),
@@ -65,12 +70,12 @@ impl Overlay {
     /// Runs `work` on an open file, after a recall if that is a stub.
     fn with_data(
         &self,
-        handle: FileHandle,
-        work: impl FnOnce(io::Result<Arc<File>>) + Send + 'static,
+        (handle, is_writeback): (FileHandle, bool),
+        work: impl FnOnce(io::Result<Handle>) + Send + 'static,
     ) {
         match self.0.writable(handle).transpose() {
             Some(file) => work(file),
-            None => self.aside(move |mount| work(mount.recall_for(handle))),
+            None => self.aside(move |mount| work(mount.recall_for(handle, is_writeback))),
         }
     }
 }
@@ -89,12 +94,12 @@ impl Mount {
     }
 
     /// A node's id and an `O_PATH` descriptor.
-    fn reach(&self, node: INodeNo) -> io::Result<(FileId, Arc<File>)> {
+    fn reach(&self, node: INodeNo) -> io::Result<(FileId, Handle)> {
         match self.volume.nodes.get(node.0) {
             Some((id, Some(kept))) => Ok((id, kept)),
             _ => {
                 let id = self.id(node)?;
-                Ok((id, Arc::new(self.volume.backing.open(id, OFlags::PATH)?)))
+                Ok((id, self.volume.backing.open(id, OFlags::PATH)?))
             }
         }
     }
@@ -140,6 +145,7 @@ impl Filesystem for Overlay {
     fn init(&mut self, _: &Request, config: &mut KernelConfig) -> io::Result<()> {
         // Not READDIRPLUS: Samba scans the folder for each new name, and needs only the names.
         let wanted = InitFlags::FUSE_EXPORT_SUPPORT
+            | InitFlags::FUSE_ATOMIC_O_TRUNC
             | InitFlags::FUSE_POSIX_ACL
             | InitFlags::FUSE_DONT_MASK
             | InitFlags::FUSE_PARALLEL_DIROPS
@@ -208,8 +214,8 @@ impl Filesystem for Overlay {
     }
 
     fn readlink(&self, _: &Request, node: INodeNo, reply: ReplyData) {
-        let read = |(_, link): (_, Arc<File>)| Ok(rustix::fs::readlinkat(link, "", Vec::new())?);
-        respond!(reply, self.0.reach(node).and_then(read), target => reply.data(target.as_bytes()));
+        let target = self.0.reach(node).and_then(|(_, link)| link.target());
+        respond!(reply, target, target => reply.data(&target));
     }
 
     fn mknod(
@@ -222,13 +228,10 @@ impl Filesystem for Overlay {
         device: u32,
         reply: ReplyEntry,
     ) {
-        let (kind, mode) = (FileType::from_raw_mode(mode), Mode::from_raw_mode(mode));
-        let make = |folder: &File| rustix::fs::mknodat(folder, name, kind, mode, device.into());
+        let (new, creator) = (New::Node(mode, device.into()), creator(request, umask));
         entry(
             reply,
-            self.0.make(parent, name, |folder| {
-                creator(request, umask).run(|| make(folder))
-            }),
+            self.0.make(parent, name, |it| it.make(name, new, creator)),
         );
     }
 
@@ -241,12 +244,10 @@ impl Filesystem for Overlay {
         umask: u32,
         reply: ReplyEntry,
     ) {
-        let make = |folder: &File| rustix::fs::mkdirat(folder, name, Mode::from_raw_mode(mode));
+        let (new, creator) = (New::Folder(mode), creator(request, umask));
         entry(
             reply,
-            self.0.make(parent, name, |folder| {
-                creator(request, umask).run(|| make(folder))
-            }),
+            self.0.make(parent, name, |it| it.make(name, new, creator)),
         );
     }
 
@@ -258,26 +259,27 @@ impl Filesystem for Overlay {
         target: &Path,
         reply: ReplyEntry,
     ) {
-        let make = |folder: &File| rustix::fs::symlinkat(target, folder, name);
+        let (new, creator) = (
+            New::Link(target.as_os_str().as_bytes()),
+            creator(request, 0),
+        );
         entry(
             reply,
-            self.0.make(parent, name, |folder| {
-                creator(request, 0).run(|| make(folder))
-            }),
+            self.0.make(parent, name, |it| it.make(name, new, creator)),
         );
     }
 
     fn link(&self, _: &Request, node: INodeNo, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
-        let link = |folder: &File| crate::stub::name(&self.0.reach(node)?.1, folder, name);
+        let link = |folder: &Handle| folder.link(name, &self.0.reach(node)?.1);
         entry(reply, self.0.make(parent, name, link));
     }
 
     fn unlink(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
-        done(reply, self.0.remove(parent, name, AtFlags::empty()));
+        done(reply, self.0.remove(parent, name, false));
     }
 
     fn rmdir(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
-        done(reply, self.0.remove(parent, name, AtFlags::REMOVEDIR));
+        done(reply, self.0.remove(parent, name, true));
     }
 
     fn rename(
@@ -297,24 +299,32 @@ impl Filesystem for Overlay {
         );
     }
 
-    fn open(&self, _: &Request, node: INodeNo, flags: OpenFlags, reply: ReplyOpen) {
-        let writes = flags.acc_mode() != OpenAccMode::O_RDONLY;
+    fn open(&self, request: &Request, node: INodeNo, flags: OpenFlags, reply: ReplyOpen) {
+        let (writes, user) = (flags.acc_mode() != OpenAccMode::O_RDONLY, request.uid());
         let open = move |mount: &Mount| {
-            let opened = mount
-                .id(node)
-                .and_then(|id| mount.open(id, writes, |file| reply.open_backing(file)));
-            respond!(reply, opened, (handle, passthrough) => match passthrough {
+            let open = |id| mount.open(id, (flags, user), |file| reply.open_backing(file));
+            respond!(reply, mount.id(node).and_then(open), (handle, backing) => match backing {
                 Some(id) => reply.opened_passthrough(handle, data::FLAGS, &id),
                 None => reply.opened(handle, data::FLAGS),
             });
         };
-        match writes && self.0.volume.is_short_of_space() {
-            false => open(&self.0),
-            true => self.aside(|mount| {
-                mount.volume.await_space();
-                open(mount);
-            }),
+        let is_short = writes && self.0.volume.is_short_of_space();
+        let recalls = data::will_write(flags) && self.0.is_stub(node);
+        if !is_short && !recalls && flags.0 & libc::O_TRUNC == 0 {
+            return open(&self.0);
         }
+        self.aside(move |mount| {
+            if is_short {
+                mount.volume.await_space();
+            }
+            // After a failure, the program may still empty the stub. A write tries again.
+            if recalls {
+                let _ = mount
+                    .id(node)
+                    .and_then(|id| data::recall(&mount.volume, id));
+            }
+            open(mount);
+        });
     }
 
     /// The kernel then sends MKNOD and OPEN. It holds the folder's lock during a CREATE, so a wait
@@ -353,20 +363,22 @@ impl Filesystem for Overlay {
         handle: FileHandle,
         offset: u64,
         data: &[u8],
-        _: WriteFlags,
+        cause: WriteFlags,
         flags: OpenFlags,
         _: Option<LockOwner>,
         reply: ReplyWrite,
     ) {
-        let write = move |file: io::Result<Arc<File>>, data: &[u8]| {
-            let written = file.and_then(|file| data::write(&file, data, offset, flags));
+        let write = move |file: io::Result<Handle>, data: &[u8]| {
+            let written =
+                file.and_then(|file| data::write(linux::file(&file), data, offset, flags));
             respond!(reply, written, len => reply.written(len));
         };
         match self.0.writable(handle).transpose() {
             Some(file) => write(file, data),
             None => {
                 let data = data.to_vec();
-                self.with_data(handle, move |file| write(file, &data));
+                let is_writeback = cause.contains(WriteFlags::FUSE_WRITE_CACHE);
+                self.with_data((handle, is_writeback), move |file| write(file, &data));
             }
         }
     }
@@ -382,11 +394,9 @@ impl Filesystem for Overlay {
         reply: ReplyEmpty,
     ) {
         let mode = rustix::fs::FallocateFlags::from_bits_retain(mode as u32);
-        self.with_data(handle, move |file| {
-            done(
-                reply,
-                file.and_then(|file| Ok(rustix::fs::fallocate(file, mode, offset, len)?)),
-            );
+        let allocate = move |file| rustix::fs::fallocate(linux::file(&file), mode, offset, len);
+        self.with_data((handle, false), move |file| {
+            done(reply, file.and_then(|file| Ok(allocate(file)?)));
         });
     }
 
@@ -458,12 +468,13 @@ impl Filesystem for Overlay {
     }
 
     fn fsyncdir(&self, _: &Request, node: INodeNo, _: FileHandle, _: bool, reply: ReplyEmpty) {
-        let sync = |mount: &Mount, id| mount.volume.reopen(id, OFlags::DIRECTORY)?.sync_all();
+        let sync = |mount: &Mount, id| mount.volume.reopen(id, OFlags::DIRECTORY)?.sync();
         self.aside(move |mount| done(reply, mount.id(node).and_then(|id| sync(mount, id))));
     }
 
     fn statfs(&self, _: &Request, _: INodeNo, reply: ReplyStatfs) {
-        let found = rustix::fs::fstatvfs(&self.0.volume.backing.root.file).map_err(io::Error::from);
+        let root = linux::file(&self.0.volume.backing.root.file);
+        let found = rustix::fs::fstatvfs(root).map_err(io::Error::from);
         respond!(reply, found, it => {
             let [block, name, fragment] = [it.f_bsize, it.f_namemax, it.f_frsize].map(|n| n as u32);
             let (blocks, free, available) = (it.f_blocks, it.f_bfree, it.f_bavail);

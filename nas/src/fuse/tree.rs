@@ -1,20 +1,18 @@
-//! Lookups, listings and changes of names. None of them sends a request to the cluster.
+//! Lookups, listings and changes of names, in terms of node ids.
 
 use std::ffi::OsStr;
-use std::fs::File;
 use std::io;
 use std::mem::MaybeUninit;
 use std::os::unix::ffi::OsStrExt as _;
-use std::os::unix::fs::MetadataExt as _;
 
 use fuser::{FileAttr, Generation, INodeNo, ReplyDirectory};
-use rustix::fs::{AtFlags, OFlags, RawDir, RenameFlags, SeekFrom};
+use rustix::fs::{OFlags, RawDir, RenameFlags, SeekFrom};
 use rustix::io::Errno;
 
 use super::Mount;
 use super::attributes::kind;
-use crate::backing::{Found, Place, unless_gone};
-use crate::mark::now_ms;
+use crate::backing::{Found, Place};
+use crate::disk::{Handle, linux};
 
 /// A node, as the kernel learns of it.
 pub(super) struct Entry {
@@ -27,7 +25,7 @@ impl Mount {
     fn introduce(&self, found: &Found, place: Option<Place>) -> io::Result<Entry> {
         let is_root = found.id == self.volume.backing.root.id;
         let entry = Entry {
-            attributes: self.attributes(found.id, &found.file, found.meta.clone())?,
+            attributes: self.attributes(found.id, &found.file, found.meta)?,
             generation: Generation(if is_root {
                 0
             } else {
@@ -59,13 +57,10 @@ impl Mount {
         self.introduce(&found, None)
     }
 
-    /// A name that a client may use, and its folder.
-    fn place(&self, parent: INodeNo, name: &OsStr) -> io::Result<(Place, std::sync::Arc<File>)> {
+    /// A name, and its folder.
+    fn place(&self, parent: INodeNo, name: &OsStr) -> io::Result<(Place, Handle)> {
         let (folder, file) = self.reach(parent)?;
-        match self.volume.backing.is_reserved(folder, name) {
-            true => Err(Errno::PERM.into()),
-            false => Ok((Place::new(folder, name), file)),
-        }
+        Ok((Place::new(folder, name), file))
     }
 
     /// Adds a name with `make`, which gets the folder.
@@ -73,45 +68,16 @@ impl Mount {
         &self,
         parent: INodeNo,
         name: &OsStr,
-        make: impl FnOnce(&File) -> io::Result<()>,
+        make: impl FnOnce(&Handle) -> io::Result<()>,
     ) -> io::Result<Entry> {
-        let (volume, (place, folder)) = (&self.volume, self.place(parent, name)?);
-        let _namespace = volume.namespace.read();
-        make(&folder).map_err(|error| match error.kind() {
-            // An import came first. This makes the kernel look the name up again.
-            io::ErrorKind::AlreadyExists => Errno::STALE.into(),
-            _ => error,
-        })?;
-        let found = volume.backing.child(&folder, name)?;
-        let is_link = found.meta.nlink() > 1;
-        match is_link || found.meta.is_dir() {
-            true => volume.moved(&place),
-            false => volume.changed(),
-        }
-        match is_link || !found.meta.is_file() {
-            true => volume.pending.set_place(found.id, &place),
-            false => volume.pending.add(found.id, Some(place.clone()), now_ms()),
-        }
+        let (place, folder) = self.place(parent, name)?;
+        let found = self.volume.make((&place, &folder), || make(&folder))?;
         self.introduce(&found, Some(place))
     }
 
-    /// Keeps an inode that has just lost its last name, for clients that still use it.
-    fn keep_if_unlinked(&self, found: Found) {
-        if found.file.metadata().is_ok_and(|meta| meta.nlink() == 0) {
-            self.volume.pending.remove(found.id);
-            self.volume.nodes.keep(found, false);
-        }
-    }
-
-    pub(super) fn remove(&self, parent: INodeNo, name: &OsStr, flags: AtFlags) -> io::Result<()> {
-        let (volume, (_, folder)) = (&self.volume, self.place(parent, name)?);
-        let namespace = volume.namespace.read();
-        let found = volume.backing.child(&folder, name)?;
-        rustix::fs::unlinkat(&folder, name, flags)?;
-        drop(namespace);
-        volume.changed();
-        self.keep_if_unlinked(found);
-        Ok(())
+    pub(super) fn remove(&self, parent: INodeNo, name: &OsStr, is_folder: bool) -> io::Result<()> {
+        let (place, folder) = self.place(parent, name)?;
+        self.volume.remove((&place, &folder), is_folder)
     }
 
     pub(super) fn rename(
@@ -122,26 +88,8 @@ impl Mount {
     ) -> io::Result<()> {
         let ((from, source), (to, target)) =
             (self.place(parent, name)?, self.place(new_parent, new_name)?);
-        let (volume, flags) = (&self.volume, RenameFlags::from_bits_retain(flags));
-        let namespace = volume.namespace.read();
-        let moved = volume.backing.child(&source, name)?;
-        let displaced = unless_gone(volume.backing.child(&target, new_name))?;
-        rustix::fs::renameat_with(&source, name, &target, new_name, flags)?;
-        let exchanged = displaced
-            .as_ref()
-            .filter(|_| flags.contains(RenameFlags::EXCHANGE));
-        for (found, place) in [(Some(&moved), to), (exchanged, from)] {
-            volume.moved(&place);
-            if let Some(found) = found.filter(|found| found.meta.is_file()) {
-                volume.pending.set_place(found.id, &place);
-                volume.nodes.set_place(found.id, place);
-            }
-        }
-        drop(namespace);
-        displaced
-            .into_iter()
-            .for_each(|found| self.keep_if_unlinked(found));
-        Ok(())
+        let flags = RenameFlags::from_bits_retain(flags);
+        self.volume.rename((&from, &source), (&to, &target), flags)
     }
 
     /// Adds the entries after `offset` to a reply, until that is full.
@@ -153,14 +101,14 @@ impl Mount {
     ) -> io::Result<()> {
         let (backing, id) = (&self.volume.backing, self.id(node)?);
         let folder = self.volume.reopen(id, OFlags::DIRECTORY)?;
-        rustix::fs::seek(&folder, SeekFrom::Start(offset))?;
+        rustix::fs::seek(linux::file(&folder), SeekFrom::Start(offset))?;
         let mut buffer = [MaybeUninit::uninit(); 4096];
-        let mut entries = RawDir::new(&folder, &mut buffer);
+        let mut entries = RawDir::new(linux::file(&folder), &mut buffer);
         while let Some(entry) = entries.next().transpose()? {
             let name = OsStr::from_bytes(entry.file_name().to_bytes());
             let mode = match entry.file_type() {
                 _ if backing.is_reserved(id, name) => continue,
-                rustix::fs::FileType::Unknown => backing.child(&folder, name)?.meta.mode(),
+                rustix::fs::FileType::Unknown => backing.child(&folder, name)?.meta.mode,
                 known => known.as_raw_mode(),
             };
             if reply.add(

@@ -177,7 +177,8 @@ impl S3Client {
         }
     }
 
-    async fn versions_below(
+    /// As [`Self::list_versions`], for the keys that begin with `below`.
+    pub async fn versions_below(
         &self,
         below: &str,
         after: Option<&Cursor>,

@@ -113,6 +113,7 @@ pub struct Admin {
     /// The clock of `throttle` and `restorable`.
     pub(crate) clock: Arc<dyn Clock>,
     pub(super) sessions: Sessions,
+    pub(super) nas_contacts: super::buckets::nas_servers::Contacts,
     pub(super) s3_proxy: Proxy,
     /// Queues this process's edits of identities, which would otherwise only conflict and retry.
     pub(super) identity_edits: tokio::sync::Mutex<()>,
@@ -147,6 +148,7 @@ impl Admin {
             traffic: TrafficRecorder::start(admin.clone()),
             inspector: Inspector::new(&transport),
             census: Census::default(),
+            nas_contacts: Default::default(),
             monitor: Monitor::start(admin.clone()),
             credentials,
             transport,
@@ -284,6 +286,7 @@ pub(crate) fn router(admin: Arc<Admin>) -> Router {
         .merge(super::console::routes())
         .merge(super::cluster::directory::discovery_routes())
         .merge(super::cluster::join::enrolment_routes())
+        .merge(super::buckets::nas_servers::epoch_routes())
         .nest(PREFIX, resources)
         .fallback(unknown_route)
         .method_not_allowed_fallback(unknown_route)

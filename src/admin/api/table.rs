@@ -57,6 +57,7 @@ const SECTIONS: [Section; 7] = [
         &[
             buckets::catalog::routes,
             buckets::nas::routes,
+            buckets::nas_servers::routes,
             buckets::replication::routes,
             buckets::search::routes,
         ],

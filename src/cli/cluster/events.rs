@@ -58,7 +58,7 @@ pub(crate) async fn run(args: &EventsArgs) -> Result<()> {
     .await
 }
 
-pub(super) fn time(unix_ms: u64) -> String {
+pub(crate) fn time(unix_ms: u64) -> String {
     let since = Duration::from_secs((unix_ms / 1000).min(SECONDS_MAX));
     humantime::format_rfc3339_seconds(UNIX_EPOCH + since).to_string()
 }

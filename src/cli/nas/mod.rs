@@ -1,10 +1,14 @@
 //! `enfilade nas`: volumes whose files are on local disks, and whose cold data is in a bucket.
 
+mod clients;
 pub(crate) mod mount;
+mod registry;
+mod restore;
 pub(crate) mod setup;
 mod tree;
 
 use std::path::PathBuf;
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
@@ -59,9 +63,24 @@ pub enum NasCommand {
         /// The condition, as for `enfilade search` [default: all files].
         expression: Option<String>,
     },
+    /// Lists the earlier states of a file or a folder, which may have been deleted.
+    History(PathArgs),
+    /// Brings back a file or a tree as stubs. It moves no data, and overwrites nothing.
+    Recover {
+        #[command(flatten)]
+        path: PathArgs,
+        /// Chooses the newest state up to this time in UTC, or up to so long ago, such as 2h.
+        #[arg(long, value_name = "TIME", value_parser = past_ms)]
+        at: u64,
+        /// A new name in the same mount [default: PATH].
+        #[arg(long, value_name = "PATH")]
+        to: Option<PathBuf>,
+    },
     /// Recalls everything, unmounts the volume, and leaves a plain folder.
     Detach(PathArgs),
     /// Rebuilds a lost volume from its bucket, as stubs, and fences its former server.
+    ///
+    /// For deleted files on a server that works, use `nas recover`.
     Restore(VolumeArgs),
     /// Lists the volumes of a bucket.
     List {
@@ -79,7 +98,7 @@ pub enum NasCommand {
         /// The volume's id, if the bucket has several.
         #[arg(long, value_name = "ID")]
         volume: Option<u64>,
-        /// Removes the attached volume, whose versions any client may then delete.
+        /// Gives up the attached volume, whose versions any client may then delete.
         #[arg(long)]
         force: bool,
         #[command(flatten)]
@@ -96,25 +115,37 @@ pub struct VolumeArgs {
     /// Folder that holds the files; only root may enter it afterwards.
     #[arg(long, value_name = "DIR")]
     backing: PathBuf,
-    /// URL of an S3 gateway [default: that of the process at --admin].
+    /// URL of the only S3 gateway to use [default: all gateways of the cluster].
     #[arg(long, value_name = "URL", value_parser = gateway_url)]
     s3: Option<String>,
+    /// Fences the volume's present server even if that is connected.
+    #[arg(long)]
+    force: bool,
     #[command(flatten)]
     admin: AdminArgs,
+}
+
+/// Parses a time in UTC, or a duration before now, into milliseconds of Unix time.
+fn past_ms(text: &str) -> Result<u64, &'static str> {
+    let ago = || SystemTime::now().checked_sub(humantime::parse_duration(text).ok()?);
+    let time = humantime::parse_rfc3339_weak(text).ok().or_else(ago);
+    let since = time.and_then(|time| time.duration_since(UNIX_EPOCH).ok());
+    let hint = "expected a time in UTC, such as 2026-01-31T14:05:00Z, or a duration, such as 2h";
+    since.map(|since| since.as_millis() as u64).ok_or(hint)
 }
 
 /// Runs `enfilade nas`.
 pub(crate) async fn run(command: NasCommand) -> Result<()> {
     match command {
         NasCommand::Init { volume, read_only } => setup::run_init(&volume, read_only).await,
-        NasCommand::Restore(volume) => setup::run_restore(&volume).await,
-        NasCommand::List { bucket, admin } => setup::list(&bucket, &admin).await,
+        NasCommand::Restore(volume) => restore::run(&volume).await,
+        NasCommand::List { bucket, admin } => registry::list(&bucket, &admin).await,
         NasCommand::Forget {
             bucket,
             volume,
             force,
             admin,
-        } => setup::forget(&bucket, volume, force, &admin).await,
+        } => registry::forget(&bucket, volume, force, &admin).await,
         NasCommand::Mount(args) => mount::run(args).await,
         NasCommand::Status(path) => path.run(Command::Status),
         NasCommand::Premigrate(path) => path.run(Command::Premigrate),
@@ -127,6 +158,8 @@ pub(crate) async fn run(command: NasCommand) -> Result<()> {
         NasCommand::Find { path, expression } => {
             path.run(Command::Find(expression.unwrap_or_default()))
         }
+        NasCommand::History(path) => path.run(Command::History),
+        NasCommand::Recover { path, at, to } => path.run(Command::Recover(at, to.map(Into::into))),
         NasCommand::Detach(path) => path.run(Command::Detach),
     }
 }

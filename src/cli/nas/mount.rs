@@ -14,11 +14,12 @@ use enfilade_host::os;
 use enfilade_host::shell::quote;
 use enfilade_host::signals::StopSignals;
 use enfilade_nas::{Daemon, Folder, Settings};
+use enfilade_placement::units::ByteSize;
 use humantime::parse_duration;
 use serde::{Deserialize, Serialize};
 use tokio::task::block_in_place;
 
-use super::setup::connect;
+use super::clients::{DEADLINE, routes};
 use crate::commands::say;
 use crate::share::command::UNITS;
 use crate::share::systemd;
@@ -35,6 +36,18 @@ pub(crate) struct Policy {
     /// Time without a writer after which a file is uploaded [default: 60s].
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     idle: Option<Duration>,
+    /// Time after which a file that is never idle is uploaded [default: 15m, or a longer --idle].
+    #[arg(long, value_name = "DURATION", value_parser = duration)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    max_delay: Option<Duration>,
+    /// Size up to which such a file is uploaded from a clone or a copy [default: 1GiB].
+    #[arg(long, value_name = "SIZE", value_parser = size)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    clone_max: Option<u64>,
+    /// Time without progress after which a request to the cluster fails [default: 25s].
+    #[arg(long, value_name = "DURATION", value_parser = duration)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    deadline: Option<Duration>,
     /// Time without use after which a file becomes a stub, at any fill [default: never].
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     migrate_after: Option<Duration>,
@@ -66,6 +79,9 @@ pub struct MountArgs {
     /// Writes a systemd unit into this folder instead of serving.
     #[arg(long, value_name = "DIR", num_args = 0..=1, default_missing_value = UNITS)]
     systemd: Option<PathBuf>,
+    /// Gives the mount a UUID, so that the handles of NFS-Ganesha survive a restart.
+    #[arg(long)]
+    with_uuid: bool,
     /// Leaves the bare mount point writable, for a share that stops its server with the mount.
     #[arg(long, hide = true)]
     supervised: bool,
@@ -79,22 +95,30 @@ fn duration(text: &str) -> Result<Duration, String> {
     })
 }
 
+fn size(text: &str) -> Result<u64> {
+    Ok(text.parse::<ByteSize>()?.get())
+}
+
 impl Policy {
     pub(crate) fn settings(&self) -> Result<Settings> {
         let high = self.high.unwrap_or(85);
         let low = self.low.unwrap_or(high.saturating_sub(15).max(high / 2));
         ensure!(low < high, "--low ({low}) must be below --high ({high})");
         let (second, hour) = (Duration::from_secs(1), Duration::from_secs(3600));
+        let idle = self.idle.unwrap_or(60 * second);
         Ok(Settings {
             high,
             low,
-            idle: self.idle.unwrap_or(60 * second),
+            idle,
+            max_delay: self.max_delay.unwrap_or(idle.max(hour / 4)),
+            clone_max: self.clone_max.unwrap_or(1 << 30),
             migrate_after: self.migrate_after,
             catalog_interval: self.catalog_interval.unwrap_or(hour).max(second),
             keep_deleted: self.keep_deleted.unwrap_or(30 * 24 * hour),
             delete_foreign: self.delete_foreign,
             metrics: self.metrics,
             protect_mount_point: true,
+            with_uuid: false,
         })
     }
 
@@ -106,6 +130,9 @@ impl Policy {
             ("high", self.high.map(|it| it.to_string())),
             ("low", self.low.map(|it| it.to_string())),
             ("idle", time(self.idle)),
+            ("max-delay", time(self.max_delay)),
+            ("clone-max", self.clone_max.map(|it| it.to_string())),
+            ("deadline", time(self.deadline)),
             ("migrate-after", time(self.migrate_after)),
             ("catalog-interval", time(self.catalog_interval)),
             ("keep-deleted", time(self.keep_deleted)),
@@ -122,7 +149,7 @@ impl Policy {
 
 pub(super) async fn run(args: MountArgs) -> Result<()> {
     let mut settings = args.policy.settings()?;
-    settings.protect_mount_point = !args.supervised;
+    (settings.protect_mount_point, settings.with_uuid) = (!args.supervised, args.with_uuid);
     let folder = Folder::lock(&args.backing)?;
     let config = folder.config()?.with_context(|| {
         format!(
@@ -137,14 +164,15 @@ pub(super) async fn run(args: MountArgs) -> Result<()> {
         ));
     }
     os::raise_file_limit()?;
-    let (mut signals, cluster) = (StopSignals::listen(false)?, connect(&config)?);
+    let routes = routes(&config, args.policy.deadline.unwrap_or(DEADLINE))?;
+    let mut signals = StopSignals::listen(false)?;
     let banner = format!(
         "The volume of bucket {} is mounted on {}.\n",
         config.bucket,
         quote(&args.mount_point)
     );
     let daemon =
-        block_in_place(|| Daemon::start((folder, config), cluster, settings, &args.mount_point))?;
+        block_in_place(|| Daemon::start((folder, config), routes, settings, &args.mount_point))?;
     let stopper = daemon.stopper();
     tokio::spawn(async move {
         signals.stop().await;
@@ -185,8 +213,9 @@ fn write_unit(args: &MountArgs, backing: &Path, bucket: &str, units: &Path) -> R
     let flags: String = args
         .policy
         .words()
-        .iter()
-        .map(|it| format!(" {}", systemd::quote(it)))
+        .into_iter()
+        .chain(args.with_uuid.then(|| "--with-uuid".to_owned()))
+        .map(|it| format!(" {}", systemd::quote(&it)))
         .collect();
     let text = format!(
         "[Unit]

@@ -1,96 +1,59 @@
-//! Registers volumes with the cluster: `nas init`, `nas restore`, `nas list` and `nas forget`.
+//! Registers volumes with the cluster: `nas init`, and the steps that `nas restore` shares.
 
-use std::fmt::Write as _;
 use std::path::Path;
-use std::sync::Arc;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result, anyhow, bail, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use enfilade_admin::client::AdminClient;
 use enfilade_admin::model::BucketAccess;
 use enfilade_admin::model::identity::{AddPolicy, Holder};
-use enfilade_admin::model::nas::NasVolume;
-use enfilade_admin::signature::Signer;
+use enfilade_admin::model::nas::{NasServer, NasVolume};
 use enfilade_core::env::Env;
-use enfilade_host::credentials::RootCredentials;
-use enfilade_host::layout::Layout;
 use enfilade_host::shell::quote;
-use enfilade_nas::{AdminApi, Cluster, Config, Folder, Restored};
-use enfilade_placement::units::ByteSize;
+use enfilade_nas::{Cluster, Config, Discovery, Folder};
 use serde_json::{Value, json};
-use tokio::runtime::Handle;
 use tokio::task::block_in_place;
 
 use super::VolumeArgs;
-use crate::AdminArgs;
-use crate::commands::{client, print, show};
-use crate::render::{printable, table};
+use super::clients::connect;
+use crate::commands::{client, print};
 use crate::share::access::{self, Key};
 use crate::share::command::own_gateway;
 
 const USER_PREFIX: &str = "nas-";
 
-/// A request of a volume to the admin API fails after this time.
-const DEADLINE: Duration = Duration::from_secs(25);
+/// A server that sends no request for this long is not connected. It would send several.
+const SILENCE: Duration = Duration::from_secs(8);
 
-struct VolumeAdmin(AdminClient, Handle);
-
-impl AdminApi for VolumeAdmin {
-    fn post(&self, path: &str, body: &Value) -> Result<Value> {
-        let Self(client, runtime) = self;
-        let sent = runtime
-            .block_on(async { tokio::time::timeout(DEADLINE, client.post(path, body)).await });
-        let url = client.url();
-        let response = sent.with_context(|| format!("the admin API at {url} did not respond"))?;
-        response.map_err(|error| match error.to_string().contains("password is wrong") {
-            true => anyhow!(
-                "the cluster refuses the volume's key: another server has taken the volume over, \
-                 or it was removed. Otherwise stop it, and repeat `enfilade nas init`"
-            ),
-            false => error,
-        })
-    }
-}
-
-/// The clients of a volume, with its own key.
-pub(super) fn connect(config: &Config) -> Result<Cluster> {
-    let (user, password) = (config.access_key.clone(), config.secret_key.clone());
-    let signer = Signer::new(&RootCredentials { user, password });
-    // The URL is complete, so no embedded cluster is consulted.
-    let (ca_file, nowhere) = (
-        config.ca_cert.as_deref(),
-        Layout::new(Path::new("/dev/null")),
-    );
-    let client = AdminClient::for_command(&config.admin, ca_file, &nowhere, signer)?;
-    Cluster::new(
-        config,
-        Arc::new(VolumeAdmin(client, Handle::current())),
-        Handle::current(),
-    )
-}
+/// A mistyped gateway is reported after this time.
+const REACH_WAIT: Duration = Duration::from_secs(2);
 
 /// A volume that is being registered by an administrator.
 pub(crate) struct Setup<'a> {
     pub(crate) client: &'a AdminClient,
     pub(crate) bucket: &'a str,
     pub(crate) s3: Option<&'a str>,
+    /// Whether a connected server may be fenced.
+    pub(crate) force: bool,
+    /// Whether a volume that learns no addresses begins to.
+    pub(crate) opts_in: bool,
 }
 
 impl Setup<'_> {
-    async fn volumes(&self) -> Result<Vec<NasVolume>> {
+    pub(super) async fn volumes(&self) -> Result<Vec<NasVolume>> {
         self.client
             .get(&format!("buckets/{}/nas", self.bucket))
             .await
     }
 
-    async fn access(&self) -> Result<BucketAccess> {
+    pub(super) async fn access(&self) -> Result<BucketAccess> {
         self.client
             .get(&format!("buckets/{}/access", self.bucket))
             .await
     }
 
     /// Registers a volume, and revokes the key of the server that had it before.
-    async fn register(&self, config: &Config) -> Result<()> {
+    pub(super) async fn register(&self, config: &Config) -> Result<()> {
         let volume = NasVolume {
             volume: config.id,
             epoch: config.epoch,
@@ -106,7 +69,7 @@ impl Setup<'_> {
     }
 
     /// A description with a usable key, and still without the gateway's address.
-    async fn describe(
+    pub(super) async fn describe(
         &self,
         kept: Option<&Config>,
         account: &str,
@@ -149,6 +112,11 @@ impl Setup<'_> {
             restoring: false,
             s3: String::new(),
             admin: self.client.url().to_owned(),
+            discovery: match kept.map(|kept| kept.discovery) {
+                Some(Discovery::Off) if !self.opts_in => Discovery::Off,
+                _ if self.s3.is_some() => Discovery::Admin,
+                _ => Discovery::All,
+            },
             ca_cert: ca_cert.context("cannot resolve the path of --ca-cert")?,
             user: key.user,
             access_key: key.access_key,
@@ -156,12 +124,12 @@ impl Setup<'_> {
         })
     }
 
-    async fn reach(&self, config: &mut Config) -> Result<Cluster> {
+    pub(super) async fn reach(&self, config: &mut Config) -> Result<Cluster> {
         config.s3 = match self.s3 {
             Some(url) => url.to_owned(),
             None => own_gateway(self.client, &self.access().await?)?,
         };
-        let cluster = connect(config)?;
+        let cluster = connect(config, REACH_WAIT)?;
         block_in_place(|| cluster.await_access())?;
         Ok(cluster)
     }
@@ -187,6 +155,9 @@ impl Setup<'_> {
         }
         let read_only = kept.as_ref().map_or(read_only, |kept| kept.read_only);
         let is_copy = kept.is_some() && folder.is_copy()?;
+        if is_copy && !read_only {
+            self.check_consent().await?;
+        }
         if kept.is_none() {
             folder.check_no_inner_volume()?;
         }
@@ -234,10 +205,16 @@ impl Setup<'_> {
             return self.register(config).await;
         }
         let marker = block_in_place(|| cluster.marker())?;
-        let named = marker.as_ref().map(|marker| (marker.volume, marker.epoch));
-        match named {
-            Some((_, epoch)) if is_new => config.epoch = epoch + 1,
-            Some((_, epoch)) if epoch > config.epoch => bail!(
+        match &marker {
+            Some(old) if is_new && !old.ended => bail!(
+                "cannot create a volume: bucket {0} holds the files of volume {1}, which was not \
+                 detached. Take it over with `enfilade nas restore {0}`, use the bucket read-only, \
+                 or give that volume's names up with `enfilade nas forget {0} --force`",
+                self.bucket,
+                old.volume
+            ),
+            Some(old) if is_new => config.epoch = old.epoch + 1,
+            Some(old) if old.epoch > config.epoch => bail!(
                 "cannot use this folder: another server has taken over the volume of bucket {}. \
                  Copy out what was never uploaded, and use the other server",
                 self.bucket
@@ -245,53 +222,52 @@ impl Setup<'_> {
             _ => config.epoch += u32::from(is_copy),
         }
         self.register(config).await?;
-        if named == Some((config.id, config.epoch)) {
-            return Ok(());
-        }
         block_in_place(|| cluster.write_marker(config.epoch, marker.as_ref()))
     }
 
-    async fn restore(&self, path: &Path) -> Result<Restored> {
-        let (folder, bucket) = (lock(path)?, self.bucket);
-        let kept = folder.config()?;
-        ensure!(
-            kept.as_ref()
-                .map_or(folder.is_empty()?, |kept| kept.restoring
-                    && kept.bucket == bucket),
-            "cannot restore into {}: it is not empty; choose an empty folder",
-            folder.path().display()
-        );
-        let mut config = self
-            .describe(kept.as_ref(), &self.access().await?.account, false)
-            .await?;
-        let found = async {
-            let cluster = self.reach(&mut config).await?;
-            let marker = block_in_place(|| cluster.marker())?;
-            marker.with_context(|| {
-                format!("bucket {bucket} has no volume to restore: use `enfilade nas init`")
-            })
+    /// Fails if the server of the attached volume is connected, or may be. One that has died needs
+    /// no consent, so this watches for a further request of it.
+    pub(super) async fn check_consent(&self) -> Result<()> {
+        let (bucket, began) = (self.bucket, Instant::now());
+        let doubt = loop {
+            if self.force || self.volumes().await?.iter().all(|one| !one.attached) {
+                return Ok(());
+            }
+            let path = format!("buckets/{bucket}/nas/server");
+            let (asked, server) = (began.elapsed(), self.client.get::<NasServer>(&path).await);
+            let NasServer { contact, silent } = match server {
+                Ok(server) => server,
+                Err(error) => break format!("may be connected ({error:#})"),
+            };
+            let age = contact.map(|it| Duration::from_millis(it.age_ms));
+            if contact.is_some_and(|it| it.stopped) {
+                return Ok(());
+            } else if age.is_some_and(|age| age < asked) {
+                break "is connected".to_owned();
+            } else if asked >= SILENCE && silent.is_empty() {
+                return Ok(());
+            } else if asked >= SILENCE {
+                break format!(
+                    "may be connected to {}, which does not respond",
+                    silent.join(", ")
+                );
+            }
+            tokio::time::sleep(Duration::from_millis(250)).await;
         };
-        let found = found.await;
-        if found.is_err() {
-            let _ = revoke(self.client, &config.user).await;
-        }
-        let (marker, volumes) = (found?, self.volumes().await?);
-        let epochs = volumes
-            .iter()
-            .filter(|one| one.attached)
-            .map(|one| one.epoch);
-        config.epoch = epochs.fold(marker.epoch, u32::max) + 1;
-        (config.id, config.restoring) = (marker.volume, true);
-        folder.save(&config)?;
-        self.register(&config).await?;
-        let cluster = connect(&config)?;
-        let restored = block_in_place(|| {
-            cluster.write_marker(config.epoch, Some(&marker))?;
-            enfilade_nas::restore(&folder, &config, &cluster)
-        })?;
-        config.restoring = false;
-        folder.save(&config)?;
-        Ok(restored)
+        bail!(
+            "cannot take over the volume of bucket {bucket}: its server {doubt}. That server would \
+             refuse all writes, and could not read its stubs. For deleted files, use \
+             `enfilade nas recover` there. Otherwise stop its mount first, or add --force"
+        )
+    }
+
+    /// Runs `work` with a new key, which it then revokes.
+    pub(super) async fn with_key<T>(&self, work: impl FnOnce(&Cluster) -> Result<T>) -> Result<T> {
+        let account = self.access().await?.account;
+        let mut config = self.describe(None, &account, false).await?;
+        let cluster = self.reach(&mut config).await;
+        let result = cluster.and_then(|cluster| block_in_place(|| work(&cluster)));
+        revoke(self.client, &config.user).await.and(result)
     }
 }
 
@@ -304,7 +280,7 @@ pub(crate) fn key_of(config: &Config) -> Key {
 }
 
 /// Creates a folder if necessary, and locks it.
-fn lock(path: &Path) -> Result<Folder> {
+pub(super) fn lock(path: &Path) -> Result<Folder> {
     std::fs::create_dir_all(path).with_context(|| format!("cannot create {}", path.display()))?;
     let folder = Folder::lock(path)?;
     folder.check_state_name()?;
@@ -312,7 +288,7 @@ fn lock(path: &Path) -> Result<Folder> {
 }
 
 /// Removes a volume's user, if it still exists.
-async fn revoke(client: &AdminClient, user: &str) -> Result<()> {
+pub(super) async fn revoke(client: &AdminClient, user: &str) -> Result<()> {
     let users: Vec<Value> = client.get("users").await?;
     if user.starts_with(USER_PREFIX) && users.iter().any(|one| one["name"] == user) {
         client
@@ -322,7 +298,7 @@ async fn revoke(client: &AdminClient, user: &str) -> Result<()> {
     Ok(())
 }
 
-async fn remove(client: &AdminClient, bucket: &str, volume: u64) -> Result<Value> {
+pub(super) async fn remove(client: &AdminClient, bucket: &str, volume: u64) -> Result<Value> {
     client
         .post(
             &format!("buckets/{bucket}/nas/remove"),
@@ -332,12 +308,17 @@ async fn remove(client: &AdminClient, bucket: &str, volume: u64) -> Result<Value
 }
 
 impl VolumeArgs {
-    fn setup<'a>(&'a self, client: &'a AdminClient) -> Setup<'a> {
-        let (bucket, s3) = (&self.bucket, self.s3.as_deref());
-        Setup { client, bucket, s3 }
+    pub(super) fn setup<'a>(&'a self, client: &'a AdminClient) -> Setup<'a> {
+        Setup {
+            client,
+            bucket: &self.bucket,
+            s3: self.s3.as_deref(),
+            force: self.force,
+            opts_in: true,
+        }
     }
 
-    fn next_step(&self) -> String {
+    pub(super) fn next_step(&self) -> String {
         format!("  enfilade nas mount {} MOUNTPOINT\n", quote(&self.backing))
     }
 }
@@ -363,96 +344,5 @@ pub(super) async fn run_init(args: &VolumeArgs, read_only: bool) -> Result<()> {
             config.bucket,
             args.next_step()
         )
-    })
-}
-
-pub(super) async fn run_restore(args: &VolumeArgs) -> Result<()> {
-    let client = client(&args.admin)?;
-    let restored = args.setup(&client).restore(&args.backing).await?;
-    print(&args.admin, &restored, || {
-        let source = restored.catalog_ms.map_or("no catalog".to_owned(), |ms| {
-            let time = UNIX_EPOCH + Duration::from_millis(ms);
-            format!("the catalog of {}", humantime::format_rfc3339_seconds(time))
-        });
-        let (files, size, later) = (
-            restored.files,
-            ByteSize::bytes(restored.bytes),
-            restored.later_uploads,
-        );
-        let mut text =
-            format!("Restored {files} files ({size}) from {source} and {later} later uploads.\n");
-        for (label, lines) in [
-            ("never uploaded", &restored.never_uploaded),
-            ("older content", &restored.outdated),
-            ("warning", &restored.warnings),
-        ] {
-            for line in lines {
-                let _ = writeln!(text, "{label}: {}", printable(line));
-            }
-        }
-        format!(
-            "{text}The former server is fenced. Next:\n{}  enfilade nas check MOUNTPOINT\n",
-            args.next_step()
-        )
-    })
-}
-
-pub(super) async fn list(bucket: &str, admin: &AdminArgs) -> Result<()> {
-    show(
-        admin,
-        &format!("buckets/{bucket}/nas"),
-        |volumes: &Vec<NasVolume>| {
-            let row = |one: &NasVolume| {
-                let mode = if one.attached {
-                    "attached"
-                } else {
-                    "read-only"
-                };
-                vec![
-                    one.volume.to_string(),
-                    mode.to_owned(),
-                    one.epoch.to_string(),
-                    one.user.clone(),
-                ]
-            };
-            let titles = ["VOLUME", "MODE", "EPOCH", "USER"]
-                .map(str::to_owned)
-                .to_vec();
-            table(
-                &std::iter::once(titles)
-                    .chain(volumes.iter().map(row))
-                    .collect::<Vec<_>>(),
-            )
-        },
-    )
-    .await
-}
-
-pub(super) async fn forget(
-    bucket: &str,
-    id: Option<u64>,
-    force: bool,
-    admin: &AdminArgs,
-) -> Result<()> {
-    let client = client(admin)?;
-    let mut volumes: Vec<NasVolume> = client.get(&format!("buckets/{bucket}/nas")).await?;
-    volumes.retain(|one| id.is_none_or(|id| id == one.volume));
-    let [volume] = &volumes[..] else {
-        bail!(
-            "bucket {bucket} has {} such volumes: name one with --volume, from \
-             `enfilade nas list {bucket}`",
-            volumes.len()
-        );
-    };
-    ensure!(
-        force || !volume.attached,
-        "cannot forget volume {}: its stubs need the versions in bucket {bucket}. Use \
-         `enfilade nas detach` or `enfilade nas restore`, or give it up with --force",
-        volume.volume
-    );
-    remove(&client, bucket, volume.volume).await?;
-    revoke(&client, &volume.user).await?;
-    print(admin, volume, || {
-        format!("removed volume {} from bucket {bucket}\n", volume.volume)
     })
 }

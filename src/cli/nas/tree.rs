@@ -2,17 +2,18 @@
 
 use std::fmt::Write as _;
 use std::path::PathBuf;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::{Result, ensure};
 use clap::Args;
+use enfilade_nas::PathState;
 use enfilade_nas::control::{self, Command, Event, Health, Report};
 use enfilade_placement::units::ByteSize;
 use indicatif::{ProgressBar, ProgressStyle};
 use serde_json::json;
 
 use crate::commands::{say, say_if_open};
-use crate::render::{printable, printable_json};
+use crate::render::{printable, printable_json, table};
 
 /// The failures that `--json` lists. The count includes all.
 const PROBLEMS_MAX: usize = 10_000;
@@ -98,9 +99,13 @@ fn render(report: &Report) -> String {
         let size = ByteSize::bytes(count.bytes).to_string();
         lines.push(format!("{label:16}{:>10} files  {size:>10}", count.files));
     }
-    if lines.is_empty() {
-        lines.push("no files".to_owned());
+    match &report.states {
+        Some(states) if states.is_empty() => lines.push("no state of this path is kept".to_owned()),
+        Some(states) => lines.extend(history(states).lines().map(str::to_owned)),
+        None if lines.is_empty() => lines.push("no files".to_owned()),
+        None => {}
     }
+    lines.extend(report.recovered_ms.map(|ms| format!("as of {}", time(ms))));
     let object = report.object.iter().flatten();
     lines.extend(object.map(|(name, value)| format!("{name:16}{value}")));
     lines.extend(report.volume.iter().flat_map(health));
@@ -109,6 +114,48 @@ fn render(report: &Report) -> String {
         let _ = writeln!(text, "{}", printable(line));
         text
     })
+}
+
+/// With milliseconds, so that `--at` chooses exactly that state.
+fn time(ms: u64) -> String {
+    /// The end of the year 9999, the last that can be written.
+    const MS_MAX: u64 = 253_402_300_799_999;
+    humantime::format_rfc3339_millis(UNIX_EPOCH + Duration::from_millis(ms.min(MS_MAX))).to_string()
+}
+
+fn history(states: &[PathState]) -> String {
+    let row = |state: &PathState| {
+        let mut cells = vec![time(state.time_ms), state.kind.clone()];
+        let content = match (&state.object, state.is_outdated) {
+            (Some((_, version)), false) => format!("version {version}"),
+            (Some((_, version)), true) => format!("version {version}, older than the file"),
+            (None, true) => "not uploaded yet".to_owned(),
+            (None, false) => String::new(),
+        };
+        let size = state.object.as_ref().map(|_| ByteSize::bytes(state.size));
+        let details = [
+            size.map_or(String::new(), |size| size.to_string()),
+            crate::cluster::events::time(state.mtime_ms),
+            format!("{}:{}", state.user, state.group),
+            format!("{:04o}", state.mode),
+            content,
+        ];
+        cells.extend(details.map(|it| {
+            if state.kind == "absent" {
+                String::new()
+            } else {
+                it
+            }
+        }));
+        cells
+    };
+    let titles = [
+        "TIME", "KIND", "SIZE", "MODIFIED", "OWNER", "MODE", "CONTENT",
+    ];
+    let titles = Vec::from(titles.map(str::to_owned));
+    table(&Vec::from_iter(
+        [titles].into_iter().chain(states.iter().map(row)),
+    ))
 }
 
 fn health(volume: &Health) -> Vec<String> {
@@ -137,6 +184,13 @@ fn health(volume: &Health) -> Vec<String> {
             seconds => format!("Catalog    lacks the changes of the last {}", age(seconds)),
         },
     ];
+    if let Some(cause) = &volume.upload_fault {
+        lines.insert(
+            4,
+            format!("           {} failing: {cause}", volume.failing_files),
+        );
+    }
+    lines.extend((volume.catalog_fault.iter()).map(|cause| format!("           failing: {cause}")));
     let unusable = volume.unusable_keys.iter();
     lines.extend(unusable.map(|(key, reason)| format!("No file    for the key {key}: {reason}")));
     lines

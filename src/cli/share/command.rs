@@ -215,8 +215,15 @@ async fn identify(
 ) -> Result<(String, Key)> {
     let (bucket, s3) = (args.bucket.as_str(), args.s3.as_deref());
     if args.nas {
-        let (setup, backing) = (Setup { client, bucket, s3 }, folder.join(volume::BACKING));
-        let config = setup.init(&backing, !writable).await?;
+        let (force, opts_in) = (false, false);
+        let setup = Setup {
+            client,
+            bucket,
+            s3,
+            force,
+            opts_in,
+        };
+        let config = setup.init(&folder.join(volume::BACKING), !writable).await?;
         return Ok((config.s3.clone(), key_of(&config)));
     }
     let found: BucketAccess = client.get(&format!("buckets/{bucket}/access")).await?;

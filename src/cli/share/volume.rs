@@ -30,6 +30,7 @@ pub(super) async fn serve(
     let (mut daemon, mount) = (programs::command(program), folder.join("mount"));
     daemon
         .args(["nas", "mount", "--supervised"])
+        .args((share.protocol == Protocol::Nfs).then_some("--with-uuid"))
         .args(policy.words());
     daemon.arg(folder.join(BACKING)).arg(&mount);
     let runtime = smb::RuntimeFolder::create()?;

@@ -12,7 +12,7 @@ use super::enforcer::Limit;
 use super::meter::{Applicant, Verdict};
 use super::{Addition, Amount, Owners, Quota};
 use crate::store::subject::Subject;
-use crate::store::{Store, StoreError, StoreResult};
+use crate::store::{Store, StoreError, StoreResult, nas};
 
 /// The longest wait for the decision of one meter: longer than an election.
 const WAIT_MAX: Duration = Duration::from_secs(20);
@@ -69,6 +69,10 @@ impl Admission {
         (addition, len): (Addition, u64),
     ) -> StoreResult<Option<Box<Self>>> {
         let documents = store.view.documents();
+        // A NAS volume can free space only after it has written new catalogs.
+        if nas::is_namespace(key) && nas::is_attached(&documents, bucket.id) {
+            return Ok(None);
+        }
         let limits = (store.quotas).limits(&store.identities, &documents, bucket)?;
         Ok((!limits.is_empty()).then(|| {
             Box::new(Self {

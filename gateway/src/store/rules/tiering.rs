@@ -1,15 +1,20 @@
 //! The rules and pins of a bucket, as its document stores them.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use enfilade_core::api::document::{DocumentEdit, DocumentKey, Documents};
 use enfilade_core::api::key::KEY_LEN_MAX;
+use enfilade_core::api::level::Level;
 use enfilade_core::api::record::{ObjectRecord, VersionKind};
 use enfilade_core::api::residency::RemoteId;
+use enfilade_core::api::root::Bucket;
 use enfilade_placement::BucketId;
 use serde::{Deserialize, Serialize};
 
 use crate::store::config::BucketConfig;
+use crate::store::nas::{self, DataTiers};
+use crate::store::{Store, StoreResult};
 
 /// The kind of the bucket document that holds a [`Policy`].
 pub const KIND: &str = "tiering";
@@ -193,6 +198,30 @@ impl BucketConfig for Policy {
 
     fn parse(body: &[u8]) -> Result<Self, String> {
         serde_json::from_slice(body).map_err(|error| error.to_string())
+    }
+}
+
+impl Store {
+    /// The policy in force: a bucket's rules and pins, and those that its NAS volume implies.
+    ///
+    /// # Errors
+    /// When a stored document does not parse.
+    pub(crate) fn tiering_policy(&self, bucket: &Bucket) -> StoreResult<Option<Arc<Policy>>> {
+        let stored = self.config::<Policy>(bucket)?;
+        if !nas::is_attached(&self.view.documents(), bucket.id) {
+            return Ok(stored);
+        }
+        let mut policy = stored.as_deref().cloned().unwrap_or_default();
+        let recorded = self.config::<DataTiers>(bucket)?;
+        let mut tiers = recorded.map(|it| it.0.clone()).unwrap_or_default();
+        // Nothing is recorded below level 4, so the rules must tell.
+        if Level::new(self.view.root().level) < Level::FOURTH {
+            let rules = policy.rules.values();
+            tiers.extend(rules.flat_map(|rule| rule.tier.iter().chain(&rule.copies)));
+        }
+        tiers.retain(|tier| self.remotes.get(*tier).is_some_and(|it| !it.removing));
+        nas::protect_namespace(&mut policy, &tiers);
+        Ok(Some(Arc::new(policy)))
     }
 }
 

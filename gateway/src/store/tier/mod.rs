@@ -54,9 +54,13 @@ pub(crate) fn takes_packs(store: &Store, tier: &Remote) -> bool {
     tier.is_cloud() && Level::new(store.view.root().level) >= Level::THIRD
 }
 
-/// Whether a new copy of a version is such a member. Many parts would make its manifest too long.
-pub(crate) fn is_packed(store: &Store, tier: &Remote, record: &ObjectRecord) -> bool {
-    record.stored_len() < pack::PACKED_MAX && record.parts.len() <= 100 && takes_packs(store, tier)
+/// Whether a new copy of a version is such a member. Many parts would make its manifest too long,
+/// and a NAS volume's catalog must stay online.
+pub(crate) fn is_packed(store: &Store, tier: &Remote, key: &str, record: &ObjectRecord) -> bool {
+    record.stored_len() < pack::PACKED_MAX
+        && record.parts.len() <= 100
+        && !super::nas::is_namespace(key)
+        && takes_packs(store, tier)
 }
 
 /// Whether a version has data only on tiers with an offline class.

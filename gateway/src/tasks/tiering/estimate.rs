@@ -41,7 +41,7 @@ pub(super) fn estimate(
     needed.retain(|tier| copy_in(record, *tier, CopyState::Verified).is_none());
     for tier in &needed {
         charge(*tier, &|tier| {
-            upload(tier, len, key, is_packed(store, tier, record))
+            upload(tier, len, key, is_packed(store, tier, key, record))
         });
     }
     let reads = match goal.local {

@@ -172,6 +172,10 @@ impl Handler for Move {
         let Some(bucket) = find_bucket(task.store(), self.bucket).await? else {
             return Err(JobError::Failed("the bucket was deleted".to_owned()));
         };
+        let is_whole = self.prefix.is_empty() && self.condition.is_none();
+        if is_whole && self.drop_remote && self.action == MoveAction::Recall && !self.dry_run {
+            rules::nas::leave(task.store(), &bucket, self.tier).await?;
+        }
         let selection = match &self.condition {
             Some(condition) => Some(Selection::resume(task, condition).await?),
             None => None,

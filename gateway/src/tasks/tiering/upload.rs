@@ -100,6 +100,7 @@ pub(super) async fn upload(
     let description = describe_bucket(store, (tier, &tier_store), version.bucket).await;
     let description = description.map_err(|error| write_failed(version, tier, &error))??;
     await_online(store, &found.record).await?;
+    super::rules::nas::enter(store, version.bucket, &version.at.key, tier).await?;
     let (record, root) = (found.record.clone(), store.view.root());
     let (len, remote) = (record.stored_len(), store.remotes.get(tier));
     let fields = CopyName {
@@ -129,7 +130,7 @@ pub(super) async fn upload(
     };
     let written = if remote
         .as_ref()
-        .is_some_and(|it| is_packed(store, it, &record))
+        .is_some_and(|it| is_packed(store, it, &version.at.key, &record))
     {
         upload.write_member(found, &named).await
     } else {

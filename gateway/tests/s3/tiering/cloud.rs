@@ -68,6 +68,13 @@ impl Cloud {
         cloud
     }
 
+    /// A client of the tier.
+    pub(super) fn store(&self) -> enfilade_remote::TierStore {
+        self.remote
+            .open_tier(&self.fixture.cluster.keyring)
+            .unwrap()
+    }
+
     /// Registers the tier in a cluster, as its owner.
     pub(super) async fn hand_to(&self, cluster: &Cluster, change: impl FnOnce(&mut Remote)) {
         let mut remote = self.remote.clone();

@@ -5,6 +5,7 @@ mod audit;
 mod cloud;
 mod faults;
 pub(crate) mod fixture;
+mod nas;
 mod outages;
 mod packs;
 mod recover;

@@ -5,6 +5,7 @@ pub(super) mod catalog;
 mod conversion_estimate;
 mod import;
 pub(super) mod nas;
+pub(super) mod nas_servers;
 pub(super) mod replication;
 mod rollback;
 pub(super) mod search;

@@ -29,7 +29,7 @@ use crate::model::nas::{NasBackup, NasChanges, NasPosition, NasRequest, NasVolum
 /// The most partitions of a page of changes, so that their positions fit in a request.
 const PARTITIONS_MAX: usize = 256;
 
-const NOT_ITS_USER: &str = "The caller is not the user of that volume.";
+pub(super) const NOT_ITS_USER: &str = "The caller is not the user of that volume.";
 
 pub(in crate::api) fn routes() -> Vec<Route> {
     vec![
@@ -56,14 +56,14 @@ pub(in crate::api) fn routes() -> Vec<Route> {
 }
 
 /// A bucket with its volumes.
-struct Registry {
+pub(super) struct Registry {
     bucket: Bucket,
-    volumes: Volumes,
+    pub(super) volumes: Volumes,
     revision: u64,
 }
 
 impl Registry {
-    async fn read(cluster: &Cluster, name: &str) -> Result<Self, AdminError> {
+    pub(super) async fn read(cluster: &Cluster, name: &str) -> Result<Self, AdminError> {
         let view = cluster.view().await?;
         let bucket = view.buckets.get(name).ok_or_else(|| no_bucket(name))?;
         let stored = Volumes::of(&*cluster.documents().await?, bucket.id);
@@ -76,7 +76,7 @@ impl Registry {
     }
 
     /// As [`Self::read`], for the user of one of the volumes.
-    async fn of_caller(
+    pub(super) async fn of_caller(
         cluster: &Cluster,
         name: &str,
         parts: &Parts,
@@ -266,8 +266,10 @@ async fn changes(
     parts: Parts,
     Json(request): Json<NasRequest>,
 ) -> Reply<NasChanges> {
-    let (registry, _) = Registry::of_caller(&cluster, &name, &parts, request.volume).await?;
+    let (registry, volume) = Registry::of_caller(&cluster, &name, &parts, request.volume).await?;
     audit::omit(&parts);
+    // Servers of former releases report their presence in no other way.
+    cluster.admin.record_contact(&volume, false);
     let (work, queue) = (cluster.metadata.work(), Queue::Changes(request.volume));
     acknowledge(&cluster, queue, &request.acknowledge).await?;
     let (mut keys, mut positions) = (BTreeSet::new(), Vec::new());

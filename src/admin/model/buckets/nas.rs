@@ -58,3 +58,51 @@ pub struct NasBackup {
     #[serde(default)]
     pub agreed_ms: Option<u64>,
 }
+
+/// A volume's report that its server runs, or has stopped cleanly.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct NasPresence {
+    /// The volume's id.
+    pub volume: u64,
+    /// Whether this is the server's last request.
+    #[serde(default)]
+    pub stopped: bool,
+}
+
+/// The last request of a volume's server.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
+pub struct NasContact {
+    /// The milliseconds since it arrived.
+    pub age_ms: u64,
+    /// Whether it announced a clean stop.
+    pub stopped: bool,
+}
+
+/// What the processes of the cluster know of the server of a bucket's attached volume.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct NasServer {
+    /// `null` if no process has heard from it since that process started.
+    pub contact: Option<NasContact>,
+    /// The admin addresses of the processes that did not respond.
+    pub silent: Vec<String>,
+}
+
+/// The ports of one process.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct NasPorts {
+    /// Its admin address, as `host:port`.
+    pub admin: String,
+    /// The listen address of its gateway, if it runs one.
+    #[schema(value_type = Option<String>)]
+    pub s3: Option<std::net::SocketAddr>,
+    /// Whether they serve TLS.
+    pub tls: bool,
+}
+
+/// The ports of the cluster's processes.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct NasAddresses {
+    pub processes: Vec<NasPorts>,
+    /// The admin addresses of the processes that did not respond.
+    pub silent: Vec<String>,
+}

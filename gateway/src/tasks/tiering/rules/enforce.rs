@@ -11,7 +11,7 @@ use enfilade_core::api::work::{Item, OutboxEntry, Queue, ScannedVersion};
 use enfilade_placement::{BucketId, Stamp};
 
 use super::goal::{Calendar, class_after_read, class_goal, goal, last_use_ms, spill_tier};
-use super::{buckets, objection, policy_of, staging};
+use super::{buckets, nas, objection, policy_of, staging};
 use crate::jobs::{self, Handler, JobError, JobSpec, TaskContext};
 use crate::path::watermarks::{Shortage, Watermarks};
 use crate::store::class;
@@ -35,10 +35,12 @@ impl Handler for StandingPass {
             let is_placed = policy_of(task.store(), bucket)
                 .is_ok_and(|policy| !has_work(task, &policy, key, record));
             let mut pending = record.residency().in_state(CopyState::Pending);
-            (!is_placed || pending.next().is_some()).then_some(())
+            let is_news = !nas::unrecorded(task.store(), bucket, key, record).is_empty();
+            (!is_placed || pending.next().is_some() || is_news).then_some(())
         };
         let visit = |bucket: Bucket, version: ScannedVersion, ()| async move {
             let ScannedVersion { key, record, .. } = version;
+            record_nas_tiers(task, &bucket, &key, &record).await?;
             drop_abandoned_copies(task, &bucket, &key, &record).await?;
             if has_own_job(task, &bucket, &key) || has_queued_restore(task, &record).await? {
                 return Ok(());
@@ -196,6 +198,26 @@ async fn has_queued_restore(task: &TaskContext, record: &ObjectRecord) -> Result
     let status = work.partition_status(task.partition()).await?;
     let recalls = status.queue(Queue::Recalls);
     Ok(recalls.is_some_and(|queue| queue.len > 0))
+}
+
+/// Records the tiers on which a NAS volume has data from before it was attached, or upgraded.
+async fn record_nas_tiers(
+    task: &TaskContext,
+    bucket: &Bucket,
+    key: &str,
+    scanned: &ObjectRecord,
+) -> Result<(), JobError> {
+    let store = task.store();
+    if nas::unrecorded(store, bucket, key, scanned).is_empty() {
+        return Ok(());
+    }
+    // A recall may have emptied the tier since the scan.
+    let found = reload(store, &ObjectKey::new(bucket.id, key), scanned.stamp).await?;
+    let tiers = found.map(|(record, _)| nas::unrecorded(store, bucket, key, &record));
+    for tier in tiers.unwrap_or_default() {
+        nas::enter(store, bucket, key, tier).await?;
+    }
+    Ok(())
 }
 
 /// Releases the unfinished copies that cancelled or failed jobs have left.

@@ -7,6 +7,7 @@
 mod access;
 mod enforce;
 mod goal;
+pub(super) mod nas;
 mod safeguards;
 mod spill;
 mod staging;
@@ -111,7 +112,7 @@ pub(crate) fn handler(spec: &JobSpec) -> Option<Box<dyn DynHandler>> {
 
 /// A bucket's rules and pins, from the cached view; empty if it has none.
 fn policy_of(store: &Store, bucket: &Bucket) -> Result<Arc<Policy>, JobError> {
-    let policy = store.config::<Policy>(bucket).map_err(|_| {
+    let policy = store.tiering_policy(bucket).map_err(|_| {
         JobError::Failed(format!(
             "failed to parse the tiering rules of bucket {}: see the gateway's log",
             bucket.name

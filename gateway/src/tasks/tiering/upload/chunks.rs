@@ -9,6 +9,7 @@ use super::{Upload, write_failed};
 use crate::jobs::JobError;
 use crate::jobs::transfer::Pieces;
 use crate::path::types::ReadStream;
+use crate::store::nas;
 use crate::store::tier::format::{self, ChunkEncoder, Component, Trailer};
 use crate::store::tier::read::read_stored;
 use crate::tasks::tiering::{contended, fetch};
@@ -78,8 +79,10 @@ impl Pieces for Chunks<'_> {
             .metrics()
             .tier_written_bytes
             .clone();
+        let stays_online = nas::is_namespace(&upload.version.at.key);
         let send = async move {
             let is_new = match may_exist {
+                _ if stays_online => tier_store.write(&object, bytes).await.map(|()| true),
                 true => tier_store.ensure_data(&object, bytes).await,
                 false => tier_store.write_data(&object, bytes).await.map(|()| true),
             };

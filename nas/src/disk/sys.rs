@@ -1,6 +1,9 @@
 //! The system calls that rustix lacks.
 
-#![expect(unsafe_code, reason = "file handles, leases and per-thread identities")]
+#![expect(
+    unsafe_code,
+    reason = "file handles, leases, loop devices and per-thread identities"
+)]
 
 use std::cell::Cell;
 use std::fs::File;
@@ -9,10 +12,15 @@ use std::os::fd::{AsRawFd as _, FromRawFd as _};
 
 use rustix::fs::OFlags;
 
+use super::Creator;
+
 const FILEID_INO32_GEN: i32 = 1;
 const XFS_FILEID_INO64_GEN: i32 = 0x81;
 const XFS_IOC_BULKSTAT: u32 = 0x8040_587f;
 const F_SETSIG: i32 = 10;
+const LOOP_CTL_GET_FREE: u32 = 0x4c82;
+const LOOP_CONFIGURE: u32 = 0x4c0a;
+const LO_FLAGS_AUTOCLEAR: u32 = 4;
 
 #[repr(C)]
 #[derive(Default)]
@@ -80,17 +88,8 @@ pub(crate) fn xfs_generation(root: &File, inode: u64) -> io::Result<u32> {
     }
 }
 
-/// Whether another descriptor or a mapping can write the file, which must be open read-only.
-pub(crate) fn has_writer(file: &File) -> io::Result<bool> {
-    is_lease_refused(file, libc::F_RDLCK)
-}
-
-/// Whether the file has any other descriptor or mapping.
-pub(crate) fn is_open_elsewhere(file: &File) -> io::Result<bool> {
-    is_lease_refused(file, libc::F_WRLCK)
-}
-
-fn is_lease_refused(file: &File, kind: i32) -> io::Result<bool> {
+/// Whether another descriptor or a mapping prevents a lease of this kind.
+pub(super) fn is_lease_refused(file: &File, kind: i32) -> io::Result<bool> {
     // SAFETY: these commands take an integer.
     let control =
         |command, value: i32| check(unsafe { libc::fcntl(file.as_raw_fd(), command, value) });
@@ -103,37 +102,46 @@ fn is_lease_refused(file: &File, kind: i32) -> io::Result<bool> {
     }
 }
 
-/// The user on whose behalf a file is created.
-#[derive(Clone, Copy)]
-pub(crate) struct Creator {
-    pub(crate) user: u32,
-    pub(crate) group: u32,
-    pub(crate) umask: u32,
+/// Runs `create` with an identity, and with root's rights: the kernel has checked the user's.
+pub(super) fn run_as<T>(
+    creator: Creator,
+    create: impl FnOnce() -> rustix::io::Result<T>,
+) -> io::Result<T> {
+    thread_local!(static IS_PREPARED: Cell<bool> = const { Cell::new(false) });
+    if !IS_PREPARED.get() {
+        // SAFETY: both calls take integers. They give this thread its own umask, and keep its
+        // capabilities when its user changes.
+        unsafe {
+            check(libc::unshare(libc::CLONE_FS))?;
+            let bits = libc::SECBIT_NO_SETUID_FIXUP as libc::c_ulong;
+            check(libc::prctl(libc::PR_SET_SECUREBITS, bits))?;
+        }
+        IS_PREPARED.set(true);
+    }
+    // SAFETY: these calls take integers, and affect only this thread.
+    let adopt = |user, group, umask| unsafe {
+        libc::setfsgid(group);
+        libc::setfsuid(user);
+        libc::umask(umask);
+    };
+    adopt(creator.user, creator.group, creator.umask);
+    let result = create();
+    adopt(0, 0, 0o077);
+    Ok(result?)
 }
 
-impl Creator {
-    /// Runs `create` with this identity, and with root's rights: the kernel has checked the user's.
-    pub(crate) fn run<T>(self, create: impl FnOnce() -> rustix::io::Result<T>) -> io::Result<T> {
-        thread_local!(static IS_PREPARED: Cell<bool> = const { Cell::new(false) });
-        if !IS_PREPARED.get() {
-            // SAFETY: both calls take integers. They give this thread its own umask, and keep its
-            // capabilities when its user changes.
-            unsafe {
-                check(libc::unshare(libc::CLONE_FS))?;
-                let bits = libc::SECBIT_NO_SETUID_FIXUP as libc::c_ulong;
-                check(libc::prctl(libc::PR_SET_SECUREBITS, bits))?;
-            }
-            IS_PREPARED.set(true);
-        }
-        // SAFETY: these calls take integers, and affect only this thread.
-        let adopt = |user, group, umask| unsafe {
-            libc::setfsgid(group);
-            libc::setfsuid(user);
-            libc::umask(umask);
-        };
-        adopt(self.user, self.group, self.umask);
-        let result = create();
-        adopt(0, 0, 0o077);
-        Ok(result?)
-    }
+/// Attaches a file to a free loop device, which ends with its last user. Returns its path with a
+/// descriptor. Another process may take the device first, which gives `EBUSY`.
+pub(crate) fn attach_loop(image: &File) -> io::Result<(String, File)> {
+    let control = File::open("/dev/loop-control")?;
+    // SAFETY: the request has no argument.
+    let number = check(unsafe { libc::ioctl(control.as_raw_fd(), LOOP_CTL_GET_FREE as _) })?;
+    let path = format!("/dev/loop{number}");
+    let device = File::options().read(true).write(true).open(&path)?;
+    // A `loop_config` of 304 bytes, with the descriptor and the flags.
+    let mut words = [0u32; 76];
+    (words[0], words[15]) = (image.as_raw_fd() as u32, LO_FLAGS_AUTOCLEAR);
+    // SAFETY: the kernel only reads the structure, which has its full size.
+    check(unsafe { libc::ioctl(device.as_raw_fd(), LOOP_CONFIGURE as _, words.as_ptr()) })?;
+    Ok((path, device))
 }

@@ -1,0 +1,270 @@
+//! A versioned bucket in memory, with the volume's part of the admin API.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+
+use anyhow::Result;
+use bytes::Bytes;
+use enfilade_remote::RemoteError;
+use enfilade_remote::s3::{Cursor, Entry, Page};
+use http::HeaderMap;
+use serde_json::{Value, json};
+
+use super::world::{Fault, Step, World};
+use crate::clock::Clock as _;
+use crate::cluster::bucket::{Bucket, Reply};
+use crate::cluster::{header, headers};
+use crate::mark::Object;
+
+/// Small, so that a key's versions span pages.
+const PAGE: usize = 7;
+
+pub(crate) struct Version {
+    pub(crate) number: u64,
+    /// `None` for a delete marker.
+    pub(crate) body: Option<Bytes>,
+    pub(crate) headers: HeaderMap,
+    modified_ms: u64,
+    /// When a check last found a file that names it.
+    pub(crate) named_ms: Option<u64>,
+}
+
+#[derive(Default)]
+pub(crate) struct Objects {
+    /// Each key's versions, from the newest.
+    pub(crate) keys: BTreeMap<String, Vec<Version>>,
+    pub(crate) uploads: BTreeMap<String, (HeaderMap, BTreeMap<u32, Bytes>)>,
+    last_number: u64,
+    /// The keys that others have written, by the number of the version.
+    changes: BTreeMap<u64, String>,
+    backup_ms: u64,
+    pub(crate) epoch: u32,
+    /// If set, the error of each write of a file.
+    pub(crate) refusal: Option<RemoteError>,
+}
+
+impl Objects {
+    pub(crate) fn find(&mut self, key: &str, version: Option<&str>) -> Option<&mut Version> {
+        let is_it = |it: &&mut Version| version.is_none_or(|id| id == it.number.to_string());
+        self.keys.get_mut(key)?.iter_mut().find(is_it)
+    }
+
+    pub(crate) fn body(&mut self, object: &Object) -> Option<Bytes> {
+        self.find(&object.key, Some(&object.version))?.body.clone()
+    }
+
+    pub(crate) fn is_backed_up(&mut self, object: &Object) -> bool {
+        let (backup_ms, found) = (
+            self.backup_ms,
+            self.find(&object.key, Some(&object.version)),
+        );
+        found.is_some_and(|version| version.modified_ms <= backup_ms)
+    }
+
+    fn add(
+        &mut self,
+        key: &str,
+        (fields, body): (&HeaderMap, Option<Bytes>),
+        now_ms: u64,
+    ) -> HeaderMap {
+        self.last_number += 1;
+        let (number, len) = (self.last_number, body.as_ref().map_or(0, Bytes::len));
+        let own = [
+            ("x-amz-version-id", number.to_string()),
+            ("etag", format!("\"e{number}\"")),
+            ("content-length", len.to_string()),
+        ];
+        let mut headers = headers(own).unwrap();
+        headers.extend(fields.clone());
+        let version = Version {
+            number,
+            body,
+            headers: headers.clone(),
+            modified_ms: now_ms,
+            named_ms: None,
+        };
+        self.keys
+            .entry(key.to_owned())
+            .or_default()
+            .insert(0, version);
+        headers
+    }
+
+    /// A write of another client.
+    pub(crate) fn ingest(&mut self, key: &str, body: Bytes, now_ms: u64) {
+        self.add(key, (&HeaderMap::new(), Some(body)), now_ms);
+        self.changes.insert(self.last_number, key.to_owned());
+    }
+
+    fn entries(&self, prefix: &str) -> impl Iterator<Item = Entry> {
+        let keys = self.keys.iter().filter(move |it| it.0.starts_with(prefix));
+        keys.flat_map(|(key, versions)| {
+            versions.iter().enumerate().map(|(index, it)| Entry {
+                key: key.clone(),
+                version: Some(it.number.to_string()),
+                latest: index == 0,
+                marker: it.body.is_none(),
+                len: it.body.as_ref().map_or(0, Bytes::len) as u64,
+                etag: format!("e{}", it.number),
+                modified_ms: it.modified_ms,
+                class: String::new(),
+            })
+        })
+    }
+}
+
+/// The bucket as the server of one epoch reaches it.
+pub(crate) struct MemoryBucket(pub(crate) Arc<World>, pub(crate) u32);
+
+fn missing() -> RemoteError {
+    RemoteError::NotFound("it does not exist".to_owned())
+}
+
+impl MemoryBucket {
+    fn request<T>(&self, work: impl FnOnce(&mut Objects, u64) -> Reply<T>) -> Reply<T> {
+        let (world, lost) = (&self.0, RemoteError::Unavailable("no response".to_owned()));
+        let (fault, mut objects) = (world.step(Step::Request), world.objects.lock());
+        match fault {
+            _ if objects.epoch > self.1 => Err(RemoteError::Denied("no such key".to_owned())),
+            None => work(&mut objects, world.now_ms()),
+            Some(Fault::LostResponse) => work(&mut objects, world.now_ms()).and(Err(lost)),
+            Some(_) => Err(lost),
+        }
+    }
+}
+
+impl Bucket for MemoryBucket {
+    fn workers(&self) -> usize {
+        1
+    }
+
+    fn outage(&self) -> Option<String> {
+        None
+    }
+
+    fn probe(&self) -> Reply<()> {
+        self.request(|_, _| Ok(()))
+    }
+
+    fn head(&self, key: &str, version: Option<&str>) -> Reply<HeaderMap> {
+        self.request(|objects, _| {
+            let found = objects.find(key, version).filter(|it| it.body.is_some());
+            Ok(found.ok_or_else(missing)?.headers.clone())
+        })
+    }
+
+    fn get(
+        &self,
+        object: &Object,
+        range: Range<u64>,
+        take: &mut dyn FnMut(Bytes) -> Result<()>,
+    ) -> Result<()> {
+        let (start, end) = (range.start as usize, range.end as usize);
+        for start in (start..end).step_by(16_000) {
+            let body = self.request(|objects, _| objects.body(object).ok_or_else(missing))?;
+            take(body.slice(start..end.min(start + 16_000)))?;
+        }
+        Ok(())
+    }
+
+    fn list(&self, prefix: &str, after: Option<&Cursor>) -> Reply<Page> {
+        let order = |key: &String, version: &Option<String>| {
+            let number = version.as_ref().map(|it| it.parse::<u64>().unwrap());
+            (key.clone(), std::cmp::Reverse(number))
+        };
+        self.request(|objects, _| {
+            let after = after.map(|it| order(&it.key, &it.version));
+            let rest = objects.entries(prefix);
+            let rest = rest.filter(|it| Some(order(&it.key, &it.version)) > after);
+            let entries = Vec::from_iter(rest.take(PAGE));
+            let next = entries.get(PAGE - 1).cloned();
+            let next = next.map(|Entry { key, version, .. }| Cursor { key, version });
+            Ok(Page { entries, next })
+        })
+    }
+
+    fn delete(&self, key: &str, version: Option<&str>, conditions: &HeaderMap) -> Reply<()> {
+        self.request(|objects, now_ms| {
+            let Some(found) = objects.find(key, version) else {
+                return Ok(());
+            };
+            let (number, kept_ms) = (found.number, super::KEEP.as_millis() as u64);
+            if version.is_some() {
+                if found.named_ms.is_some_and(|ms| now_ms < ms + kept_ms) {
+                    (self.0.violations.lock()).push(format!("{key} has expired early"));
+                }
+                (objects.keys.entry(key.to_owned()))
+                    .and_modify(|it| it.retain(|it| it.number != number));
+            } else if header(conditions, "if-match") == header(&found.headers, "etag") {
+                objects.add(key, (&HeaderMap::new(), None), now_ms);
+            } else {
+                return Err(RemoteError::Changed("another ETag".to_owned()));
+            }
+            Ok(())
+        })
+    }
+
+    fn put(&self, key: &str, headers: &HeaderMap, body: &Bytes) -> Reply<HeaderMap> {
+        self.request(|objects, now_ms| match &objects.refusal {
+            Some(error) if !key.starts_with(".enfilade/") => Err(error.clone()),
+            _ => Ok(objects.add(key, (headers, Some(body.clone())), now_ms)),
+        })
+    }
+
+    fn create_upload(&self, _: &str, headers: &HeaderMap) -> Reply<String> {
+        self.request(|objects, now_ms| {
+            (objects.uploads).insert(now_ms.to_string(), (headers.clone(), BTreeMap::new()));
+            Ok(now_ms.to_string())
+        })
+    }
+
+    fn put_part(&self, _: &str, upload: &str, number: u32, body: &Bytes) -> Reply<HeaderMap> {
+        self.request(|objects, _| {
+            let (_, parts) = objects.uploads.get_mut(upload).ok_or_else(missing)?;
+            parts.insert(number, body.clone());
+            Ok(headers([("etag", number.to_string())]).unwrap())
+        })
+    }
+
+    fn complete_upload(
+        &self,
+        key: &str,
+        upload: &str,
+        etags: &[String],
+    ) -> Reply<(HeaderMap, String)> {
+        self.request(|objects, now_ms| {
+            let (fields, parts) = objects.uploads.remove(upload).ok_or_else(missing)?;
+            let parts = Vec::from_iter(etags.iter().map(|it| &parts[&it.parse().unwrap()][..]));
+            let response = objects.add(key, (&fields, Some(parts.concat().into())), now_ms);
+            Ok((response, format!("e{}", objects.last_number)))
+        })
+    }
+
+    fn abort_upload(&self, _: &str, upload: &str) -> Reply<()> {
+        self.request(|objects, _| Ok(drop(objects.uploads.remove(upload))))
+    }
+
+    fn post(&self, path: &str, body: &Value) -> Result<Value> {
+        let response = self.request(|objects, now_ms| {
+            if path.ends_with("/backup") {
+                let response = json!({"age_ms": now_ms - objects.backup_ms, "agreed_ms": now_ms});
+                if body["max_age_ms"].is_u64() {
+                    objects.backup_ms = now_ms;
+                }
+                return Ok(response);
+            }
+            let (changes, done) = (&mut objects.changes, &body["acknowledge"][0]["sequence"]);
+            changes.retain(|number, _| Some(*number) > done.as_u64());
+            let last = changes.keys().last();
+            let positions = Vec::from_iter(last.map(|it| json!({"sequence": it, "dropped": 0})));
+            let keys = Vec::from_iter(changes.values());
+            Ok(json!({"incarnation": 1, "keys": keys, "positions": positions}))
+        });
+        response.map_err(|error| anyhow::anyhow!("{error}"))
+    }
+
+    fn epoch(&self) -> Result<Option<u32>> {
+        Ok(Some(self.0.objects.lock().epoch))
+    }
+}

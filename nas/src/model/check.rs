@@ -1,0 +1,143 @@
+//! What must hold after any step, read from the disk and the bucket without the volume.
+
+use std::collections::BTreeMap;
+
+use anyhow::{Result, bail, ensure};
+use bytes::Bytes;
+
+use super::clients::Clients;
+use super::disk::{MemoryDisk, TOP};
+use super::world::World;
+use crate::backing::STATE;
+use crate::catalog::Record;
+use crate::clock::Clock as _;
+use crate::disk::Stat;
+use crate::mark::{Mark, State};
+
+pub(crate) struct File {
+    /// What a reader gets; `None` for a stub without its version.
+    pub(crate) body: Option<Bytes>,
+    pub(crate) state: State,
+    pub(crate) mark: Option<Mark>,
+    pub(crate) stat: Stat,
+}
+
+pub(crate) type Tree = BTreeMap<String, File>;
+
+/// The regular files of a disk, by path.
+pub(crate) fn read_tree(world: &World, disk: &MemoryDisk) -> Tree {
+    let (nodes, mut tree) = (disk.peek(|image| image.nodes.clone()), Tree::new());
+    let mut unvisited = vec![(String::new(), TOP)];
+    while let Some((path, inode)) = unvisited.pop() {
+        let node = &nodes[&inode];
+        let entries = node.entries.iter().filter(|(name, _)| *name != STATE);
+        unvisited.extend(entries.map(|(name, it)| (format!("{path}/{}", name.display()), *it)));
+        if node.stat.is_file() {
+            let (mark, size) = (node.mark(), node.data.len() as u64);
+            let state = mark
+                .as_ref()
+                .map_or(State::Resident, |it| it.state_at(size));
+            let body = match &mark {
+                Some(mark) if state == State::Migrated => world.objects.lock().body(&mark.object),
+                _ => Some(Bytes::copy_from_slice(&node.data)),
+            };
+            let stat = node.stat;
+            tree.insert(
+                path[1..].to_owned(),
+                File {
+                    body,
+                    state,
+                    mark,
+                    stat,
+                },
+            );
+        }
+    }
+    tree
+}
+
+impl Clients {
+    /// Checks the files. After a power cut, each may have an older content, which then stands.
+    pub(crate) fn check(&self, has_lost_power: bool) -> Result<()> {
+        if let Some(violation) = self.world.violations.lock().first() {
+            bail!("{violation}");
+        }
+        let (tree, expected) = (self.tree(), &mut *self.expected.lock());
+        let mut objects = self.world.objects.lock();
+        let missing = expected.files.keys().find(|it| !tree.contains_key(*it));
+        ensure!(missing.is_none(), "{missing:?} is missing");
+        for (path, file) in &tree {
+            let Some(body) = &file.body else {
+                bail!("the version of the stub {path} is gone");
+            };
+            if let Some(Mark { object, .. }) = &file.mark {
+                let is_same = objects.body(object).as_ref() == Some(body);
+                ensure!(
+                    is_same || file.state == State::Resident,
+                    "{path} differs from its object"
+                );
+                let version = objects.find(&object.key, Some(&object.version));
+                version
+                    .into_iter()
+                    .for_each(|it| it.named_ms = Some(self.world.now_ms()));
+            }
+            let contents = expected.files.get_mut(path);
+            if expected.ingests.contains_key(body) {
+                let copies = tree.values().filter(|it| it.body == file.body).count();
+                ensure!(copies == 1, "the object of {path} has appeared twice");
+                let mut versions = objects.keys.values().flatten();
+                let is_kept = |old: &Vec<Bytes>| versions.any(|it| it.body.as_ref() == old.first());
+                ensure!(
+                    contents.as_deref().is_none_or(is_kept),
+                    "an object has replaced the change of {path}"
+                );
+                continue;
+            }
+            let Some(contents) = contents else {
+                bail!("{path} has appeared");
+            };
+            if has_lost_power && contents.contains(body) {
+                *contents = vec![body.clone()];
+            }
+            ensure!(contents[0] == body, "{path} has a wrong content");
+        }
+        Ok(())
+    }
+
+    /// After an import has succeeded, the objects from before it must be files.
+    pub(crate) fn adopt(&self, ingests: Vec<Bytes>) -> Result<()> {
+        let (tree, expected) = (self.tree(), &mut *self.expected.lock());
+        for body in ingests {
+            let found = tree.iter().find(|it| it.1.body.as_ref() == Some(&body));
+            match (expected.ingests.remove(&body), found) {
+                (Some(_), Some((path, _))) => drop(expected.files.insert(path.clone(), vec![body])),
+                (Some(key), None) => bail!("the object {key} has not appeared"),
+                (None, _) => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// Every complete catalog must be whole, and have all its versions.
+    pub(crate) fn check_catalogs(&self) -> Result<()> {
+        let cluster = &self.volume.cluster;
+        for listed in cluster
+            .catalogs()?
+            .into_iter()
+            .filter(|it| it.is_complete())
+        {
+            cluster.open_catalog(listed)?.read(cluster, &mut |record| {
+                if let Record::Name {
+                    inode: Some(inode), ..
+                } = record
+                    && let Some(Mark { object, .. }) = inode.mark
+                {
+                    let is_kept = self.world.objects.lock().body(&object).is_some();
+                    ensure!(is_kept, "a catalog lists {}, which is gone", object.key);
+                }
+                Ok(())
+            })?;
+        }
+        Ok(())
+    }
+}
