@@ -3,6 +3,7 @@
 
     bench-nas.py ENFILADE speed RCLONE
     bench-nas.py ENFILADE memory [FILES]
+    bench-nas.py ENFILADE history [FILES]
 
 Needs root, boto3, xfsprogs, Samba, smbclient, s3fs and curl. It starts a temporary cluster on
 loopback, and puts the volume and the plain folder on one XFS image. The sides take turns.
@@ -165,9 +166,35 @@ def memory(mount: Path, pid: int, count: int) -> None:
         if number % 1000 == 0:
             (folder := mount / f"shot-{number // 1000}").mkdir()
         os.mknod(folder / f"frame-{number:07}.exr")
+    report_memory(pid, count)
+
+
+def report_memory(pid: int, count: int) -> None:
     status = Path(f"/proc/{pid}/status").read_text()
     peak = int(re.findall(r"VmHWM:\s*(\d+)", status)[0]) >> 10
     print(f"{count} files: the daemon's peak memory is {peak} MiB")
+
+
+def history(enfilade: str, mount: Path, pid: int, count: int) -> None:
+    """Uploads a tenth of the files, and recovers that tree nine times."""
+
+    def seconds(*words: object) -> float:
+        began = time.monotonic()
+        run(enfilade, "nas", *words)
+        return time.monotonic() - began
+
+    for number in range(tenth := count // 10):
+        if number % 100 == 0:
+            (folder := mount / f"show/shot-{number // 100}").mkdir(parents=True)
+        (folder / f"frame-{number:07}.exr").write_text(str(number))
+    seconds("sync", mount)
+    for copy in range(9):
+        took = seconds("recover", mount / "show", "--at=0s", "--to", mount / f"copy-{copy}")
+        print(f"recovery {copy + 1}: {tenth / took:.0f} files a second", flush=True)
+    for catalogs in range(1, 4):
+        print(f"catalog {catalogs}: {seconds('sync', mount / 'show/shot-0'):.0f} s")
+        print(f"history: {seconds('history', mount / 'copy-4/shot-0/frame-0000000.exr'):.2f} s")
+    report_memory(pid, count)
 
 
 def main(enfilade: str, mode: str, *more: str) -> None:
@@ -189,6 +216,9 @@ def main(enfilade: str, mode: str, *more: str) -> None:
         if mode == "memory":
             memory(mount, pid, int(more[0]) if more else 1_000_000)
             return
+        if mode == "history":
+            history(enfilade, mount, pid, int(more[0]) if more else 1_000_000)
+            return
         (disk / "plain").mkdir()
         resident(mount, disk / "plain")
         small_files(mount, disk / "plain", folder)
@@ -196,6 +226,6 @@ def main(enfilade: str, mode: str, *more: str) -> None:
 
 
 if __name__ == "__main__":
-    if len(sys.argv) < 3 or sys.argv[2] not in ("speed", "memory"):
+    if len(sys.argv) < 3 or sys.argv[2] not in ("speed", "memory", "history"):
         sys.exit(__doc__)
     main(*sys.argv[1:])

@@ -356,6 +356,7 @@ fn catalogue(volume: &Volume) -> Result<()> {
         if volume.uncatalogued.lock().since_ms.is_some() || written.elapsed() > CATALOG_AGE_MAX {
             volume.write_catalog()?;
             written = Instant::now();
+            return Ok(());
         }
         volume.settle_intents()
     })

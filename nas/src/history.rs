@@ -144,8 +144,9 @@ impl Volume {
                     mark.is_some_and(|it| it.state != State::Resident && it.object.is(key, &tag))
                 };
                 let known = catalogs.iter().map(|(_, source)| source).find(has_it);
+                let time_ms = upload.order.0.max(upload.order.1);
                 let source = known.cloned().unwrap_or(Source::Upload(Box::new(upload)));
-                sources.lock().push((entry.modified_ms, source));
+                sources.lock().push((time_ms, source));
                 Ok(())
             })?;
         Ok(sources.into_inner())

@@ -1,6 +1,6 @@
 //! Shows objects that others have written as stubs, and notices versions that are gone.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::time::Duration;
@@ -161,24 +161,27 @@ impl Volume {
         })
     }
 
-    /// Finds out what became of old uploads that failed or were interrupted.
+    /// Finds out what became of uploads that failed or were interrupted, and forgets the old ones.
     pub(crate) fn settle_intents(&self) -> Result<()> {
-        self.ledger.intents(&mut |page| {
-            for (key, name, intent) in page {
-                let (active, cluster) = (self.files.get(intent.file), &self.cluster);
-                let age = Duration::from_millis(self.clock.now_ms().abs_diff(intent.begun_ms));
-                if age < INTENT_AGE || active.transition.is_locked() {
-                    continue;
-                }
-                if let Some(upload) = &intent.upload {
-                    cluster.bucket.abort_upload(&key, upload)?;
-                }
-                let _turn = self.importer.turn.lock();
-                self.reconcile_keys(vec![key.clone()])?;
-                self.ledger
-                    .edit(|edit| edit.set_intent(&key, &name, None))?;
+        self.ledger.intents(&mut |mut page| {
+            page.retain(|(.., intent)| !self.files.get(intent.file).transition.is_locked());
+            if page.is_empty() {
+                return Ok(());
             }
-            Ok(())
+            let keys = BTreeSet::from_iter(page.iter().map(|(key, ..)| key.clone()));
+            let age =
+                |it: &Intent| Duration::from_millis(self.clock.now_ms().abs_diff(it.begun_ms));
+            page.retain(|(.., intent)| age(intent) >= INTENT_AGE);
+            for (key, _, intent) in &page {
+                if let Some(upload) = &intent.upload {
+                    self.cluster.bucket.abort_upload(key, upload)?;
+                }
+            }
+            let _turn = self.importer.turn.lock();
+            self.reconcile_keys(keys.into_iter().collect())?;
+            self.ledger.edit(|edit| {
+                (page.iter()).try_for_each(|(key, name, _)| edit.set_intent(key, name, None))
+            })
         })
     }
 

@@ -26,7 +26,7 @@ pub(crate) const STUB_BYTES: u64 = 8 << 10;
 const BLOCK: usize = 1 << 20;
 
 /// Whether a smaller file was sparse is not worth a request.
-const SPARSE_MIN: u64 = if cfg!(test) { 0 } else { 4 << 20 };
+const SPARSE_MIN: u64 = if cfg!(test) { 1 } else { 4 << 20 };
 
 /// Runs `change` on a file's data, and puts back its capabilities.
 fn keeping_capabilities<T>(file: &Handle, change: impl FnOnce() -> Result<T>) -> Result<T> {
@@ -187,6 +187,10 @@ impl Volume {
 
     /// Downloads an object into a file without blocks. Returns its verified hash.
     fn fill(&self, file: &Handle, object: &Object) -> Result<[u8; 32]> {
+        // Unlike other requests, a download waits for the whole deadline in a long outage too.
+        if self.cluster.bucket.outage().is_some() {
+            self.cluster.bucket.get(object, 0..0, &mut |_| Ok(()))?;
+        }
         let sparse = self.sparse_size(object)?;
         let mut room = self.reserve(sparse.unwrap_or(object.size))?;
         let grain = sparse.map_or(BLOCK, |_| SPARSE_BLOCK);

@@ -16,13 +16,14 @@ const RETRY_MAX: Duration = Duration::from_secs(600);
 struct Change {
     /// The time of the oldest write that the bucket lacks.
     since_ms: u64,
-    /// When the file will have been idle for long enough, by the monotonic clock.
-    idle_at: Duration,
-    retry_at: Duration,
+    /// When the file will have been idle for long enough, and when it may be tried again, in
+    /// milliseconds of the monotonic clock. A million files may be pending, so each byte counts.
+    idle_at: u64,
+    retry_at: u64,
     place: Option<Place>,
     failures: u32,
     /// Why its last upload has failed.
-    fault: Option<Arc<str>>,
+    fault: Option<Arc<String>>,
     is_taken: bool,
 }
 
@@ -62,12 +63,12 @@ impl Pending {
     /// Records a change at a time. The upload is due when the file has been idle since then.
     pub(crate) fn add(&self, id: FileId, place: Option<Place>, at_ms: u64) {
         let age = Duration::from_millis(self.clock.now_ms().saturating_sub(at_ms));
-        let idle_at = self.clock.elapsed() + self.idle.saturating_sub(age);
+        let idle_at = self.after(self.idle.saturating_sub(age));
         let mut table = self.table.lock();
         let change = table.files.entry(id).or_insert(Change {
             since_ms: at_ms,
             idle_at,
-            retry_at: Duration::ZERO,
+            retry_at: 0,
             place: None,
             failures: 0,
             fault: None,
@@ -75,6 +76,10 @@ impl Pending {
         });
         change.idle_at = change.idle_at.max(idle_at);
         change.place = place.or(change.place.take());
+    }
+
+    fn after(&self, time: Duration) -> u64 {
+        (self.clock.elapsed() + time).as_millis() as u64
     }
 
     fn with(&self, id: FileId, work: impl FnOnce(&mut Change)) {
@@ -103,13 +108,13 @@ impl Pending {
         self.with(id, |change| change.since_ms = change.since_ms.min(since_ms));
     }
 
-    pub(crate) fn set_fault(&self, id: FileId, fault: Option<Arc<str>>) {
+    pub(crate) fn set_fault(&self, id: FileId, fault: Option<Arc<String>>) {
         self.with(id, |change| change.fault = fault);
     }
 
     /// Takes files that are due, until [`Self::give_back`].
     pub(crate) fn take(&self, limit: usize) -> Vec<Due> {
-        let (now, now_ms) = (self.clock.elapsed(), self.clock.now_ms());
+        let (now, now_ms) = (self.after(Duration::ZERO), self.clock.now_ms());
         let Table { files, taken } = &mut *self.table.lock();
         let take = |(id, change): (&FileId, &mut Change)| {
             let is_late = now_ms >= change.since_ms + self.max_delay.as_millis() as u64;
@@ -128,11 +133,10 @@ impl Pending {
         if let Some(place) = &due.place {
             self.table.lock().taken.remove(place);
         }
-        let now = self.clock.elapsed();
         self.with(due.id, |change| {
             change.failures = if has_failed { change.failures + 1 } else { 0 };
             let pause = RETRY_MIN.saturating_mul(1 << change.failures.min(16));
-            (change.retry_at, change.is_taken) = (now + pause.min(RETRY_MAX), false);
+            (change.retry_at, change.is_taken) = (self.after(pause.min(RETRY_MAX)), false);
         });
     }
 
@@ -152,7 +156,7 @@ impl Pending {
         let failing = table.files.values().filter(|one| one.fault.is_some());
         let oldest = failing.clone().min_by_key(|one| one.since_ms);
         let cause = oldest.and_then(|one| one.fault.as_deref());
-        (failing.count() as u64, cause.map(str::to_owned))
+        (failing.count() as u64, cause.cloned())
     }
 }
 

@@ -67,6 +67,27 @@ impl Upload {
     }
 }
 
+/// The folder at a depth above a file. One that no catalog has belongs to the file's owner alone.
+fn folder_at(chain: &[Inode], depth: usize, file: &Inode) -> Inode {
+    let known = chain
+        .get(depth)
+        .filter(|it| it.kind() == FileType::Directory);
+    known.cloned().unwrap_or_else(|| {
+        let generation = UNRECORDED.generation + depth as u32;
+        let attributes = Attributes {
+            mode: FileType::Directory.as_raw_mode() | 0o700,
+            ..file.attributes.clone()
+        };
+        Inode::bare(
+            FileId {
+                generation,
+                ..UNRECORDED
+            },
+            attributes,
+        )
+    })
+}
+
 /// A record without a pin, which would recall the data.
 fn unpinned(folder: FileId, name: Vec<u8>, mut inode: Option<Box<Inode>>) -> Record {
     inode.as_mut().map(|inode| inode.attributes.take(PIN));
@@ -115,14 +136,24 @@ impl Volume {
     pub(crate) fn recover(&self, path: &Path, at_ms: u64, to: &Path) -> Result<Recovered> {
         self.check_attached()?;
         let (_turn, backing) = (self.recovering.lock(), &self.backing);
-        let (time_ms, source, chain) = self.choose(path, at_ms)?;
+        let (time_ms, mut source, chain) = self.choose(path, at_ms)?;
         let inode = match &source {
             Source::Upload(upload) => upload.inode(),
             other => other.inode(path).cloned().context(
                 "it did not exist at that time; `enfilade nas history` lists its states",
             )?,
         };
-        let (target, folders) = self.destination((path, &chain), to, inode.kind())?;
+        let (target, above) = self.destination(to, inode.kind())?;
+        let missing = target.iter().count()..to.iter().count();
+        ensure!(
+            missing.is_empty() || to == path,
+            "create the folder {target:?} first"
+        );
+        let folders = Vec::from_iter(missing.map(|depth| folder_at(&chain, depth, &inode)));
+        if let Source::Upload(upload) = &mut source {
+            // Another folder is the administrator's choice.
+            upload.above.take_if(|_| to != path);
+        }
         let staging = &backing.staging.file;
         if unless_gone(staging.child(SCRATCH.as_ref()))?.is_none() {
             staging.make(SCRATCH.as_ref(), New::Folder(0o700), Creator::ROOT)?;
@@ -131,8 +162,8 @@ impl Volume {
         backing.empty(&scratch)?;
         let names = to.iter().skip(target.iter().count());
         let steps = [OsStr::new(TOP)].into_iter().chain(names);
-        let steps = steps.zip(folders.iter().cloned().chain([inode]));
-        let built = self.build(&scratch, &source, steps.collect());
+        let steps = steps.zip(folders.into_iter().chain([inode]));
+        let built = self.build((&scratch, above), &source, steps.collect());
         let placed = built.and_then(|it| self.put_in_place(&scratch, &target, it));
         let cleared = backing.empty(&scratch);
         placed.and_then(|it| cleared.map(|()| Recovered { time_ms, ..it }))
@@ -160,14 +191,9 @@ impl Volume {
         Ok((time_ms, source, chain.unwrap_or_default()))
     }
 
-    /// The first missing name on the way to `to`, and the folders to recreate from there. An
-    /// existing `to` must be an empty folder.
-    fn destination<'a>(
-        &self,
-        (path, chain): (&Path, &'a [Inode]),
-        to: &Path,
-        kind: FileType,
-    ) -> Result<(PathBuf, &'a [Inode])> {
+    /// The first missing name on the way to `to`, and its folder. An existing `to` must be an empty
+    /// folder.
+    fn destination(&self, to: &Path, kind: FileType) -> Result<(PathBuf, FileId)> {
         let (backing, mut target) = (&self.backing, PathBuf::new());
         let mut found = backing.find(backing.root.id)?;
         for name in to {
@@ -175,16 +201,7 @@ impl Volume {
             ensure!(!backing.is_reserved(found.id, name), "the name is reserved");
             target.push(name);
             let Some(next) = unless_gone(backing.child(&found.file, name))? else {
-                let missing = target.iter().count()..to.iter().count();
-                if missing.is_empty() {
-                    return Ok((target, &[]));
-                }
-                let is_folder = |inode: &Inode| inode.kind() == FileType::Directory;
-                let folders = chain.get(missing).filter(|it| it.iter().all(is_folder));
-                let folders = folders.filter(|_| to == path);
-                let folders =
-                    folders.with_context(|| format!("create the folder {target:?} first"))?;
-                return Ok((target, folders));
+                return Ok((target, found.id));
             };
             found = next;
         }
@@ -199,29 +216,28 @@ impl Volume {
             is_free,
             "the destination exists, and nothing is overwritten: name a new one with --to"
         );
-        Ok((target, &[]))
+        Ok((target, found.id))
     }
 
     /// Builds each of `steps` in the one before it, and the tree below the last.
     fn build(
         &self,
-        scratch: &Found,
+        (scratch, destination): (&Found, FileId),
         source: &Source,
         steps: Vec<(&OsStr, Inode)>,
     ) -> Result<Shortfalls> {
         let mut later = Later::default();
         if let Source::Upload(upload) = source {
-            // The administrator has chosen its folder.
-            let (file, above) = (meta::file_name(0, UNRECORDED), None);
+            let file = meta::file_name(0, UNRECORDED);
             let upload = Upload {
                 file,
-                above,
                 ..*upload.clone()
             };
             later.newest.insert(upload.file.clone(), upload);
         }
         let mut builder = Builder::new(&self.backing, scratch, 0, later);
         builder.graft(OUTSIDE, scratch.id);
+        builder.destination = Some((scratch.id, destination));
         let (mut top, mut is_folder) = (OUTSIDE, false);
         for (name, mut inode) in steps {
             let above = std::mem::replace(&mut top, inode.id);

@@ -74,10 +74,17 @@ pub(crate) fn close(file: &Handle) -> io::Result<()> {
 }
 
 impl Backing {
-    /// Covers the rights of a folder and of all above it.
-    pub(crate) fn rights_from(&self, folder: FileId) -> io::Result<Digest> {
+    /// Covers the rights of a folder and of all above it. The second of `swap` stands for the first.
+    pub(crate) fn rights_from(
+        &self,
+        folder: FileId,
+        swap: Option<(FileId, FileId)>,
+    ) -> io::Result<Digest> {
         let (mut folder, mut hash) = (self.find(folder)?, Sha256::new());
         loop {
+            if let Some((_, other)) = swap.filter(|(one, _)| *one == folder.id) {
+                folder = self.find(other)?;
+            }
             let rights = Rights::read(self.holder(folder.id, &folder.file))?;
             hash.update(rights.digest.unwrap_or_default());
             if folder.id == self.root.id {

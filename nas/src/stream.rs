@@ -71,7 +71,12 @@ impl Stream {
 
     pub(crate) fn drop_idle_spans(&self) {
         let is_receiving = self.progress.stalled() < IDLE;
-        let is_wanted = |span: &Span| is_receiving || span.used.elapsed() < IDLE;
+        // The kernel repeats a failed read, and must find its failure.
+        let is_awaited = |span: &Span| {
+            span.data.strong_count() > Some(1) || matches!(span.data.peek(), Some(Err(_)))
+        };
+        let is_wanted =
+            |span: &Span| is_receiving || span.used.elapsed() < IDLE || is_awaited(span);
         self.spans.lock().all.retain(is_wanted);
     }
 

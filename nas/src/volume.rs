@@ -28,7 +28,7 @@ use crate::space::Space;
 const SUCCESSOR: &str = "trusted.enfilade.successor";
 
 pub(crate) const FENCED: &str = "another server has taken the volume over, so this one refuses \
-                                 writes. Copy out what was never uploaded, and use the other server";
+    writes. Copy out what was never uploaded, and use the other server";
 
 /// The changes to names and attributes that no catalog has yet.
 #[derive(Default)]

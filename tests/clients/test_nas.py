@@ -232,7 +232,8 @@ def test_a_restore_rebuilds_the_tree_and_fences_the_former_server(server, volume
             (volume.path / "open").unlink()
         expected = nas.snapshot(volume.path)
         new = Volume(server, volume.backing.with_name("new"), tmp_path / "new", volume.bucket)
-        restored = new.set_up("restore")
+        assert "--force" in new.set_up("restore", ok=False)
+        restored = new.set_up("restore", "--force")
         assert (restored["never_uploaded"], restored["later_uploads"]) == (["open"], 2)
         with new.mounted():
             assert new.state("kinds/plain") == "migrated"
@@ -242,9 +243,10 @@ def test_a_restore_rebuilds_the_tree_and_fences_the_former_server(server, volume
             assert "checked" in new.run("check")["notes"][0]
             new.run("sync")
             assert set(nas.snapshot(new.path)) == set(expected)
-        (volume.path / "zombie").write_bytes(BODY)
-        volume.run("migrate", "zombie", ok=False)
-        assert (volume.path / "zombie").read_bytes() == BODY and not volume.versions("zombie")
+        wait_for(lambda: volume.run("status")["volume"]["fenced"])
+        fails_with(errno.EROFS, lambda: (volume.path / "zombie").write_bytes(BODY))
+        volume.run("migrate", "later", ok=False)
+        assert (volume.path / "later").read_bytes() == BODY and not volume.versions("zombie")
     assert "taken over" in volume.set_up(ok=False)
     assert "not empty" in volume.set_up("restore", ok=False)
 
@@ -308,7 +310,7 @@ def test_without_the_cluster_and_after_its_restore_no_file_is_wrong(disk, tmp_pa
             volume.run("migrate")
             (volume.path / "after the backup").write_bytes(BODY[::-1])
             volume.run("premigrate")
-    with volume.mounted("--idle", "1s"):
+    with volume.mounted("--idle", "1s", "--deadline", "2s"):
         fails_with(errno.EIO, (volume.path / "stub").read_bytes)
         with (volume.path / "stub").open("r+b", buffering=0) as stub:
             fails_with(errno.EIO, lambda: stub.write(b"x"))
@@ -321,10 +323,10 @@ def test_without_the_cluster_and_after_its_restore_no_file_is_wrong(disk, tmp_pa
         shutil.copytree(backup, tmp_path / "backup")
         restore = ["meta", "restore", tmp_path / "backup", "--data", tmp_path / "data"]
         cluster_id = (tmp_path / "data/cluster.toml").read_text().split('"')[1]
-        nas.enfilade(server, *restore, "--replace", cluster_id)
+        nas.enfilade(server, *restore, "--replace", cluster_id, "--allow-lost-writes")
         command = [os.environ["ENFILADE"], "up", *ports]
         with cluster.background(command, tmp_path, lambda out: "ready" in out, cluster.LOGIN):
-            finish = [os.environ["ENFILADE"], "meta", "restore", "finish"]
+            finish = [os.environ["ENFILADE"], "meta", "restore", "finish", "--allow-lost-writes"]
             wait_for(lambda: subprocess.call(finish, env=nas.environment(server)) == 0)
             wait_for(lambda: volume.versions("after the backup") and volume.versions("offline"))
             volume.run("migrate")

@@ -179,7 +179,7 @@ def test_all_17_methods_give_the_bytes_or_an_error(disk, tmp_path):
                     (volume.path / folder / name).chmod(0o755)
             assert volume.run("migrate")["files"]["migrated"]["files"] == 51
             assert try_all(volume.path / "up", outside) == {"reflink"}
-    with volume.mounted():
+    with volume.mounted("--deadline=200ms"):
         assert try_all(volume.path / "cluster down", outside) == set(METHODS) - {"o_trunc"}
         with (volume.path / "daemon dead/read").open("rb") as reader:
             volume.kill()

@@ -175,6 +175,8 @@ impl Writer<'_> {
 impl Volume {
     /// Writes a catalog, and deletes the old ones.
     pub(crate) fn write_catalog(&self) -> Result<()> {
+        // A restore would take a failed upload that the catalog lacks for a later one.
+        let settled = self.settle_intents();
         let turn = self.cataloguing.lock();
         let mut changes = self.uncatalogued.lock();
         changes.writing_since_ms = changes.since_ms.take();
@@ -191,7 +193,7 @@ impl Volume {
             let pruned = self.prune_catalogs(agreed_ms);
             pruned.context("cannot delete an old catalog")?;
         }
-        Ok(())
+        settled.context("cannot find out what became of a failed upload")
     }
 
     /// Returns the agreed time at its start. A catalog is written even while the admin API is down.
@@ -234,6 +236,8 @@ impl Volume {
             index: Some(writer.put(INDEX, index)?),
             chunks: take(&mut writer.chunks),
         };
+        // After a power cut, no later catalog may lack a mark or a version that this one has.
+        self.backing.sync_names(self.clock.now())?;
         self.ledger.flush()?;
         writer.put(MANIFEST, serde_json::to_vec(&manifest)?)?;
         Ok(agreed_ms)

@@ -35,6 +35,9 @@ const OWNERSHIP_LEASE: Duration = Duration::from_secs(5);
 /// The attempts of a write that must not be repeated blindly.
 const ATTEMPTS_MAX: u32 = 3;
 
+/// None begins after this time, in which a gateway has waited for its cluster itself.
+const ATTEMPTS_TIME: Duration = Duration::from_secs(18);
+
 /// The response of the route `changes`.
 #[derive(Deserialize)]
 pub(crate) struct Changes {
@@ -120,10 +123,12 @@ impl Cluster {
 
     /// Runs a write, and repeats it if its gateway has failed and one responds again.
     pub(crate) fn retrying<T>(&self, write: impl Fn() -> Result<T>) -> Result<T> {
+        let deadline = self.clock.elapsed() + ATTEMPTS_TIME;
         for _ in 1..ATTEMPTS_MAX {
             match write() {
                 Err(error)
                     if matches!(error.downcast_ref(), Some(RemoteError::Unavailable(_)))
+                        && self.clock.elapsed() < deadline
                         && self.bucket.probe().is_ok() => {}
                 other => return other,
             }

@@ -70,6 +70,10 @@ impl Session<'_> {
 
     pub(super) fn run(&self, request: Request) -> Result<()> {
         let (volume, folder) = (self.volume, self.folder(request.folder)?);
+        ensure!(
+            !volume.is_fenced() || request.command == Command::Status,
+            FENCED
+        );
         let path = || self.path((request.folder, request.name.clone()));
         match request.command {
             Command::History => return self.history(&path()?),
@@ -91,7 +95,6 @@ impl Session<'_> {
             Command::Unpin => self.unpin(&target, folder)?,
             Command::Status => self.report.lock().volume = Some(volume.health()?),
             Command::Sync => {
-                ensure!(!volume.is_fenced(), FENCED);
                 volume.follow(true).context("cannot list the bucket")?;
                 self.premigrate(&target, &|_| true)?;
                 if !volume.config.read_only {

@@ -6,11 +6,14 @@ use std::sync::atomic::Ordering::SeqCst;
 use anyhow::{Context as _, Result, ensure};
 use rustix::mount::UnmountFlags;
 
+use super::commands::is;
 use super::tree::Target;
 use super::{Paths, Session};
 use crate::backing::{Attributes, STATE};
 use crate::fuse::mounting::set_immutable;
-use crate::{heirs, mark};
+use crate::heirs;
+use crate::mark::{self, State};
+use crate::volume::FENCED;
 
 impl Session<'_> {
     /// Recalls everything, unmounts, and only then removes what makes the folder a volume.
@@ -38,6 +41,8 @@ impl Session<'_> {
         let (mut needed, mut seen) = (0, std::collections::HashSet::new());
         backing.walk_files(&mut |entry| {
             if entry.found.meta.links == 1 || seen.insert(entry.found.id) {
+                let is_lost = self.volume.is_fenced() && is(&entry, State::Migrated);
+                ensure!(!is_lost, "cannot recall {:?}: {FENCED}", entry.path);
                 needed += self.needed(&entry)?;
             }
             Ok(())
@@ -45,8 +50,10 @@ impl Session<'_> {
         let available = backing.disk.capacity()?.available;
         ensure!(
             needed == 0 || needed < available,
-            "cannot detach: the stubs need {needed} bytes, and {available} are free. Grow the file \
-             system, or copy the files out of the mount"
+            "cannot detach: the stubs need {} MiB, and {} MiB are free. Grow the file system, or \
+             copy the files out of the mount",
+            needed.div_ceil(1 << 20),
+            available >> 20
         );
         let failures = self.recall(&Target::Tree(backing.root.id))?;
         ensure!(

@@ -1,7 +1,8 @@
 //! Open files. The kernel reads and writes those with passthrough itself.
 //!
-//! The kernel locks a file during a write or a truncation. A rename of it then waits with its folder
-//! and all moves between folders locked, so a recall waits in OPEN where it can, and else gives way.
+//! The kernel locks a file during a write or a truncation. A rename of it then waits, with its
+//! folder and all moves between folders locked. A recall therefore waits in OPEN where it can, and
+//! otherwise gives way.
 
 use std::fs::File;
 use std::io;
@@ -126,8 +127,9 @@ impl Mount {
 
     /// A short reply would end the file, so anything but the whole range is an error.
     pub(super) fn read(&self, handle: FileHandle, offset: u64, size: u32, reply: ReplyData) {
+        let read = |file| read_local(linux::file(&file), offset, size);
         respond!(reply, self.source(handle), (file, stream) => match stream {
-            None => respond!(reply, read_local(linux::file(&file), offset, size), data => reply.data(&data)),
+            None => respond!(reply, read(file), data => reply.data(&data)),
             Some(stream) => self.read_stub(&stream, offset, size, reply),
         });
     }

@@ -107,7 +107,7 @@ impl Objects {
                 marker: it.body.is_none(),
                 len: it.body.as_ref().map_or(0, Bytes::len) as u64,
                 etag: format!("e{}", it.number),
-                modified_ms: it.modified_ms,
+                modified_ms: it.modified_ms / 1000 * 1000,
                 class: String::new(),
             })
         })
@@ -242,7 +242,10 @@ impl Bucket for MemoryBucket {
     }
 
     fn abort_upload(&self, _: &str, upload: &str) -> Reply<()> {
-        self.request(|objects, _| Ok(drop(objects.uploads.remove(upload))))
+        self.request(|objects, _| {
+            objects.uploads.remove(upload);
+            Ok(())
+        })
     }
 
     fn post(&self, path: &str, body: &Value) -> Result<Value> {

@@ -1,6 +1,6 @@
 //! The clients of the model, and the tree that they expect.
 //!
-//! They use the volume as the FUSE layer does. A change of a name is synced, and an overwrite is not.
+//! They use the volume as the FUSE layer does. They sync changes of names, but no overwrite.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;

@@ -249,7 +249,10 @@ impl Disk for MemoryDisk {
     }
 
     fn remove_ledger(&self) -> io::Result<()> {
-        self.with(Step::Change, |it| Ok(drop(std::mem::take(&mut it.ledger))))
+        self.with(Step::Change, |image| {
+            image.ledger = Default::default();
+            Ok(())
+        })
     }
 }
 

@@ -134,79 +134,69 @@ fn an_open_file_is_uploaded_only_from_a_clone_and_is_never_freed() {
     }
 }
 
+/// Restores a volume after `story` has changed a public file `d/b` and its folder, and that was
+/// uploaded. Returns the server, and what was closed.
+fn restore_after(story: impl Fn(&Clients)) -> (Server, String) {
+    let mut server = Server::start(0);
+    server.clients.make("d", New::Folder(0o755), 1000).unwrap();
+    server.clients.create("d/b", PUBLIC, b"old");
+    server.sync().unwrap();
+    story(&server.clients);
+    server.upload_due();
+    let closed = server.restore().unwrap().closed.join(" ");
+    (server, closed)
+}
+
 #[test]
-fn a_restore_widens_no_access() {
-    type Story = fn(&Clients);
-    let stories: [(Story, &str, &[&str]); 6] = [
-        (
-            |it| it.save("a", Action::Save, PUBLIC, b"new"),
-            "a=old:600",
-            &[],
-        ),
-        (
-            |it| {
-                it.make("d", New::Folder(0o700), 1000).unwrap();
-                it.create("d/b", PUBLIC, b"new");
-            },
-            "a=old:600 d/b=new:644 known/b=old:644",
-            &["d"],
-        ),
-        (
-            |it| {
-                it.find("known").file.set_mode(0o700).unwrap();
-                it.create("known/c", PUBLIC, b"new");
-            },
-            "a=old:600 known/b=old:644 known/c=new:600",
-            &["known/c"],
-        ),
-        (
-            |it| {
-                it.find("known/b").file.set_mode(0o640).unwrap();
-                it.volume.close(&it.write("known/b", b"new"));
-            },
-            "a=old:600 known/b=new:640",
-            &[],
-        ),
-        (
-            |it| {
-                it.find("known/b")
-                    .file
-                    .set_attribute(ACCESS_ACL.as_ref(), Some(b"deny"))
-                    .unwrap();
-                it.volume.close(&it.write("known/b", b"new"));
-            },
-            "a=old:600 known/b=new:600",
-            &["known/b"],
-        ),
-        (
-            |it| {
-                it.make("d", New::Folder(0o700), 1000).unwrap();
-                it.rename("known/b", "d/b");
-                it.volume.close(&it.write("d/b", b"new"));
-            },
-            "a=old:600 known/b=new:600",
-            &["known/b"],
-        ),
-    ];
-    for (index, (story, tree, closed)) in stories.into_iter().enumerate() {
-        let (mut server, clients) = synced(0, (1000, 0o600));
-        if index > 0 {
-            clients.make("known", New::Folder(0o755), 1000).unwrap();
-            clients.create("known/b", PUBLIC, b"old");
-            server.sync().unwrap();
-        }
-        story(&clients);
-        match index {
-            0 => clients.volume.write_catalog().unwrap(),
-            _ => server.upload_due(),
-        }
-        assert_eq!(server.restore().unwrap().closed, closed, "{tree}");
-        assert_eq!(listing(&server), tree);
-        if closed == ["d"] {
-            let folder = server.clients.find("d").meta;
-            assert_eq!((folder.user, folder.mode & 0o777), (1000, 0o700));
-        }
+fn a_restore_closes_an_unknown_folder_and_gives_it_to_its_only_user() {
+    for (second, owner) in [(1000, 1000), (1001, 0)] {
+        let (server, closed) = restore_after(|it| {
+            it.make("e", New::Folder(0o700), 1000).unwrap();
+            it.create("e/a", PUBLIC, b"new");
+            it.create("e/b", (second, 0o644), b"new");
+        });
+        let folder = server.clients.find("e").meta;
+        assert_eq!(
+            (folder.user, folder.mode & 0o777, &*closed),
+            (owner, 0o700, "e")
+        );
+        assert_eq!(listing(&server), "d/b=old:644 e/a=new:644 e/b=new:644");
     }
+}
+
+#[test]
+fn a_restore_gives_later_content_no_more_readers_than_it_had() {
+    let check = |change: &dyn Fn(&Clients) -> &'static str, wanted: (&str, &str)| {
+        let (server, closed) = restore_after(|it| it.volume.close(&it.write(change(it), b"new")));
+        assert_eq!((&*listing(&server), &*closed), wanted);
+    };
+    let chmod = |it: &Clients, path, mode| it.find(path).file.set_mode(mode).map(|()| "d/b");
+    check(&|it| chmod(it, "d/b", 0o4640).unwrap(), ("d/b=new:640", ""));
+    let closed = ("d/b=new:600", "d/b");
+    check(&|it| chmod(it, "d", 0o700).unwrap(), closed);
+    let deny = |it: &Clients| {
+        let file = it.find("d/b").file;
+        file.set_attribute(ACCESS_ACL.as_ref(), Some(b"deny"))
+            .unwrap();
+        "d/b"
+    };
+    check(&deny, closed);
+    let hide = |it: &Clients| {
+        it.make("e", New::Folder(0o700), 1000).unwrap();
+        it.rename("d/b", "e/b");
+        "e/b"
+    };
+    check(&hide, closed);
+}
+
+#[test]
+fn a_restore_gives_inherited_content_the_rights_of_its_former_file() {
+    let (mut server, clients) = synced(0, (1001, 0o600));
+    clients.save("a", Action::Save, PUBLIC, b"new");
+    clients.volume.write_catalog().unwrap();
+    server.restore().unwrap();
+    let owner = server.clients.find("a").meta.user;
+    assert_eq!((&*listing(&server), owner), ("a=old:600", 1001));
 }
 
 #[test]
@@ -289,4 +279,59 @@ fn the_status_has_the_cause_of_a_failing_upload_until_one_succeeds() {
         server.upload_due();
         assert_eq!(clients.volume.health().unwrap().upload_fault, cause);
     }
+}
+
+#[test]
+fn an_upload_just_after_a_catalog_is_recovered_with_no_more_readers_than_it_had() {
+    for (mode, path, wanted) in [
+        (0o755, "d/b", 0o644),
+        (0o700, "d/b", 0o600),
+        (0o755, "d/e/b", 0o644),
+    ] {
+        let mut server = Server::start(0);
+        let (clients, is_new) = (server.clients.clone(), path == "d/e/b");
+        clients.make("d", New::Folder(0o755), 1000).unwrap();
+        clients.create("d/b", PUBLIC, b"old");
+        server.sync().unwrap();
+        clients.find("d").file.set_mode(mode).unwrap();
+        if is_new {
+            clients.make("d/e", New::Folder(0o700), 1000).unwrap();
+            clients.rename("d/b", path);
+        }
+        clients.volume.close(&clients.write(path, b"new"));
+        clients.volume.upload(clients.find(path).id, None).unwrap();
+        assert!(
+            clients.world.elapsed() < Duration::from_secs(1),
+            "a listing has only seconds"
+        );
+        clients.rename("d", "gone");
+        let (path, now_ms) = (Path::new(path), clients.world.now_ms());
+        let closed = clients
+            .volume
+            .recover(path, now_ms, path)
+            .unwrap()
+            .shortfalls
+            .closed;
+        let file = clients.tree().remove(path.to_str().unwrap()).unwrap();
+        assert_eq!(
+            (file.body.unwrap(), file.stat.mode & 0o777),
+            ("new".into(), wanted)
+        );
+        assert_eq!(closed.is_empty(), wanted == 0o644);
+        assert!(!is_new || clients.find("d/e").meta.mode & 0o777 == 0o700);
+    }
+}
+
+#[test]
+fn an_upload_whose_response_was_lost_displaces_no_newer_content_in_a_restore() {
+    let (mut server, clients) = synced(0, PUBLIC);
+    let id = clients.find("a").id;
+    for (body, fault) in [("1st", Some((Fault::LostResponse, 0))), ("2nd", None)] {
+        clients.volume.close(&clients.write("a", body.as_bytes()));
+        clients.world.plan.lock().fault = fault;
+        clients.volume.upload(id, None).unwrap();
+    }
+    clients.volume.write_catalog().unwrap();
+    server.restore().unwrap();
+    assert_eq!(listing(&server), "a=2nd:644");
 }

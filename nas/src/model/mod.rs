@@ -1,7 +1,7 @@
 //! The model test: a volume on a disk, a bucket and a clock in memory, on one thread.
 //!
-//! Each call of one of those traits is a step, at which the server may crash, a request may fail, or
-//! a client may change a file. One test tries each fault at every step of each transition. Another
+//! Each call of one of those traits is a step, at which the server may crash, a request may fail,
+//! or a client may change a file. Some tests try each fault at every step of a transition. Another
 //! takes random walks; `NAS_SEEDS=FIRST..END` chooses them.
 
 mod bucket;
@@ -105,7 +105,7 @@ fn walk(seed: u64) -> Result<()> {
     let (mut server, mut past) = (Server::start(seed), Vec::new());
     let world = std::sync::Arc::clone(&server.clients.world);
     let own = [
-        Upload, Migrate, Recall, Import, Catalog, Sync, Expire, Recover,
+        Upload, Migrate, Recall, Import, Catalog, Sync, Expire, Collect, Recover,
     ];
     for _ in 0..80 {
         let event = match world.below(40) {
@@ -182,6 +182,28 @@ fn a_restore_survives_each_fault_at_each_step() {
     strike_every_step(&[CREATE, Sync, SAVE, Upload, Restore]).unwrap();
 }
 
+/// Deletes one of two files that share a version, and lets that expire. The seed chooses which.
+fn delete_a_copy(seed: u64) -> Result<()> {
+    let mut server = Server::start(seed);
+    let events = [
+        CREATE,
+        Sync,
+        Recover,
+        Client(Action::Delete),
+        Collect,
+        Wait(KEEP),
+    ];
+    let mut events = events
+        .into_iter()
+        .chain([Catalog, Catalog, Catalog, Collect]);
+    events.try_for_each(|event| server.run(event, None).map(drop))
+}
+
+#[test]
+fn a_version_outlives_either_file_that_shares_it() {
+    (0..8).try_for_each(delete_a_copy).unwrap();
+}
+
 #[test]
 fn random_walks_lose_nothing() {
     let seeds = std::env::var("NAS_SEEDS").unwrap_or("0..40".to_owned());
@@ -210,6 +232,7 @@ fn the_model_catches_each_injected_bug() {
             // These show at few steps.
             Bug::IgnoresWriter => strike_every_step(UPLOAD).err(),
             Bug::RecallsWithoutSync => strike_every_step(RECALL).err(),
+            Bug::ForgetsSharers => (0..8).try_for_each(delete_a_copy).err(),
             _ => (0..200).find_map(|seed| walk(seed).err()),
         };
         let error = error.unwrap_or_else(|| panic!("{bug:?} is not caught"));

@@ -37,6 +37,8 @@ pub(crate) enum Event {
     Sync,
     /// A survey, and the deletion of versions.
     Expire,
+    /// The same after a survey that renames have hidden all files from.
+    Collect,
     /// Recovers the whole tree of an earlier sync into a new folder.
     Recover,
     /// Loses the server, and restores the volume on another.
@@ -147,6 +149,7 @@ impl Server {
             (Event::Catalog, _) => drop(volume.write_catalog()),
             (Event::Sync, _) => drop(self.sync()),
             (Event::Expire, _) => drop(volume.survey().and_then(|()| volume.collect())),
+            (Event::Collect, _) => drop(volume.collect()),
             (Event::Recover, _) => verdict = self.recover(),
             (Event::Restore, _) => verdict = self.fail_over(),
             (Event::Restart(crash), _) => world.plan.lock().crash = Some(crash),
@@ -158,7 +161,7 @@ impl Server {
         self.adopt_recovery()?;
         self.clients
             .check(plan.crash.is_some_and(|it| it != Crash::Kill))?;
-        if matches!(event, Event::Expire | Event::Catalog) {
+        if matches!(event, Event::Expire | Event::Collect | Event::Catalog) {
             self.clients.check_catalogs()?;
         }
         Ok(is_own && fault.is_some() && plan.fault.is_none())
@@ -260,7 +263,11 @@ impl Server {
         let restored = self.restore()?;
         let tree = read_tree(&old.world, &self.clients.disk);
         let is_whole = self.contents("") == before || !restored.warnings.is_empty();
-        ensure!(is_whole || !is_synced, "the restored tree differs");
+        let paths = (before.keys(), tree.keys());
+        ensure!(
+            is_whole || !is_synced,
+            "the restored tree differs: {paths:?}, {restored:?}"
+        );
         for (path, file) in &tree {
             let body = file
                 .body
@@ -278,6 +285,16 @@ impl Server {
         }
         let volume = &self.clients.volume;
         volume.follow(false)?;
+        // A restored file may be in the way of an object, which would appear once it has gone.
+        for key in volume.importer.unusable.lock().keys() {
+            old.world
+                .objects
+                .lock()
+                .keys
+                .get_mut(key)
+                .unwrap()
+                .remove(0);
+        }
         volume
             .ledger
             .edit(|edit| edit.advance(|it| it.awaits_check = false))?;

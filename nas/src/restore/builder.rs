@@ -44,6 +44,8 @@ struct Flaw {
 pub(crate) struct Builder<'a> {
     backing: &'a Backing,
     scratch: &'a Found,
+    /// The scratch folder, and the folder into which its tree will move.
+    pub(crate) destination: Option<(FileId, FileId)>,
     /// The epoch of the catalog, and the uploads after it.
     epoch: u32,
     later: Later,
@@ -69,6 +71,7 @@ impl<'a> Builder<'a> {
         Self {
             backing,
             scratch,
+            destination: None,
             epoch,
             later,
             updated: BTreeSet::new(),
@@ -313,7 +316,7 @@ impl<'a> Builder<'a> {
         }
         let mut rest = Vec::from_iter(std::mem::take(&mut self.later.newest).into_values());
         rest.retain(|upload| !self.updated.contains(&upload.file));
-        rest.sort_by_key(|upload| upload.modified_ms);
+        rest.sort_by_key(|upload| upload.order);
         for upload in rest {
             let key = upload.object.key.clone();
             let added = self.add(upload);
@@ -332,7 +335,9 @@ impl<'a> Builder<'a> {
             found.closed.push(backing.path_of(*id).unwrap_or_default());
         }
         for (place, mut flaw) in std::mem::take(&mut self.flaws) {
-            if flaw.above.is_some() && backing.rights_from(place.folder).ok() != flaw.above {
+            if flaw.above.is_some()
+                && backing.rights_from(place.folder, self.destination).ok() != flaw.above
+            {
                 rights::close(&backing.at(&place)?.file)?;
                 flaw.is_closed = true;
             }

@@ -21,8 +21,8 @@ pub(crate) struct Upload {
     /// The [`meta::FILE`] that it is of.
     pub(crate) file: String,
     pub(crate) object: Object,
-    /// Orders the uploads of one file.
-    pub(crate) modified_ms: u64,
+    /// The cluster's time of it in whole seconds, and the server's, both in milliseconds.
+    pub(crate) order: (u64, u64),
     pub(crate) path: Option<PathBuf>,
     pub(crate) mtime: Time,
     pub(crate) rights: Rights,
@@ -70,7 +70,7 @@ impl Cluster {
                     )?;
                     later.replaced.extend(upload.replaces.clone());
                     let other = later.newest.get(&upload.file);
-                    if other.is_none_or(|other| other.modified_ms < upload.modified_ms) {
+                    if other.is_none_or(|other| other.order < upload.order) {
                         later.newest.insert(upload.file.clone(), upload);
                     }
                 }
@@ -95,11 +95,12 @@ fn describe(object: Object, modified_ms: u64, found: &HeaderMap) -> Option<Uploa
     let (seconds, nanos) = header(found, meta::MTIME)?.split_once('.')?;
     let nanos = nanos.parse().ok().filter(|nanos| *nanos < 1_000_000_000)?;
     let (hash, spelt) = (bytes(meta::HASH)?.try_into().ok(), bytes(meta::PATH));
+    let sent_ms = header(found, meta::TIME).and_then(|text| text.parse().ok());
     Some(Upload {
         file: header(found, meta::FILE)?.to_owned(),
         path: names::path_of_bytes(spelt.as_deref().unwrap_or(object.key.as_bytes())).ok(),
         object: Object { hash, ..object },
-        modified_ms,
+        order: (modified_ms, sent_ms.unwrap_or(0)),
         mtime: Time(seconds.parse().ok()?, nanos),
         rights: Rights {
             user: number(meta::USER)?,

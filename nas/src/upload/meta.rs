@@ -16,6 +16,8 @@ pub(crate) const USER: &str = "x-amz-meta-uid";
 pub(crate) const GROUP: &str = "x-amz-meta-gid";
 pub(crate) const MODE: &str = "x-amz-meta-mode";
 pub(crate) const MTIME: &str = "x-amz-meta-mtime";
+/// The server's time at the start of the upload, in milliseconds. A listing has only seconds.
+pub(crate) const TIME: &str = "x-amz-meta-enfilade-time";
 /// The digests of the file's rights, and of those of the folders above it.
 pub(crate) const RIGHTS: &str = "x-amz-meta-enfilade-rights";
 pub(crate) const ABOVE: &str = "x-amz-meta-enfilade-above";

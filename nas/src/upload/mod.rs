@@ -42,10 +42,12 @@ impl Volume {
         let produce = |send: &dyn Fn(Due) -> Result<()>| loop {
             let is_ready = self.importer.has_listed() && self.check_attached().is_ok();
             let due = self.pending.take(if is_ready { 4096 } else { 0 });
-            if due.len() < 4096 {
+            let is_all = due.len() < 4096;
+            // At once, because the next save may replace a file.
+            due.into_iter().try_for_each(send)?;
+            if is_all {
                 self.clock.sleep(Duration::from_millis(500));
             }
-            due.into_iter().try_for_each(send)?;
         };
         parallel::feed(self.cluster.bucket.workers(), produce, |due| {
             let has_failed = self
@@ -111,11 +113,15 @@ impl Volume {
             meta,
         };
         drop(open);
+        let (name, old) = (self.name(id, place), old.map(|old| old.object));
+        if name.is_none() && !self.may_exist(id) {
+            self.pending.remove(id);
+            return Ok(());
+        }
         let is_idle = begun_ms >= meta.ctime.ms() + self.settings.idle.as_millis() as u64;
         if is_late && (source.was_open || !is_idle) && meta.size <= self.settings.clone_max {
             source.set_aside(self)?;
         }
-        let (name, old) = (self.name(id, place), old.map(|old| old.object));
         let about = Description {
             name: name.as_ref(),
             rights: Rights::read(&source.file)?,

@@ -53,7 +53,7 @@ impl Volume {
         // Rights that cannot be read match none.
         let above = about
             .name
-            .map(|(it, _)| self.backing.rights_from(it.folder));
+            .map(|(it, _)| self.backing.rights_from(it.folder, None));
         let above = above.and_then(Result::ok).unwrap_or_default();
         let mut replaced = about.inherited;
         if let Some(old) = replaced {
@@ -72,6 +72,7 @@ impl Volume {
                 Some((stat.mode & !0o777 | rights.mode).to_string()),
             ),
             (meta::MTIME, Some(format!("{seconds}.{nanos:09}"))),
+            (meta::TIME, Some(self.clock.now_ms().to_string())),
             (meta::PATH, spelt.map(hex::encode)),
             (meta::RIGHTS, rights.digest.map(hex::encode)),
             (meta::ABOVE, Some(hex::encode(above))),

@@ -37,9 +37,10 @@ impl VolumeAdmin {
             let status = error.downcast_ref::<Refusal>().map(|it| it.status.as_u16());
             match status {
                 Some(401) => RemoteError::Denied(format!(
-                    "the cluster refuses the volume's key ({error}): another server has taken the \
+                    "the cluster refuses the volume's key at {}: another server has taken the \
                      volume over, or it was removed. Otherwise stop it, and repeat \
-                     `enfilade nas init`"
+                     `enfilade nas init`",
+                    self.client.url()
                 )),
                 Some(400..=499) => RemoteError::Rejected(format!("{error:#}")),
                 _ => RemoteError::Unavailable(format!("{error:#}")),

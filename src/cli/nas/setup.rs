@@ -257,7 +257,8 @@ impl Setup<'_> {
         bail!(
             "cannot take over the volume of bucket {bucket}: its server {doubt}. That server would \
              refuse all writes, and could not read its stubs. For deleted files, use \
-             `enfilade nas recover` there. Otherwise stop its mount first, or add --force"
+             `enfilade nas recover` there. Otherwise stop its mount first, or give `nas restore` \
+             or `nas init` the flag --force"
         )
     }
 

@@ -20,12 +20,12 @@ use crate::api::audit;
 use crate::api::error::Reply;
 use crate::api::extract::{Cluster, Json, Param};
 use crate::api::routes::Admin;
-use crate::api::table::Access::{Authenticated, Read};
+use crate::api::table::Access::{Authenticated, Read, Write};
 use crate::api::table::{Route, get, internal, post};
 use crate::model::nas::{NasAddresses, NasContact, NasPorts, NasPresence, NasRequest, NasServer};
 
 /// The internal route of a process's own part.
-const LOCAL: &str = "nas-local";
+const LOCAL: &str = "local/nas";
 
 pub(in crate::api) fn routes() -> Vec<Route> {
     vec![
@@ -37,7 +37,7 @@ pub(in crate::api) fn routes() -> Vec<Route> {
         post("/nas/{name}/addresses", Authenticated, addresses)
             .about("Lists the admin and S3 ports of all processes, for a NAS volume.")
             .fails(403, NOT_ITS_USER),
-        internal(Method::POST, &format!("/{LOCAL}"), Read, local)
+        internal(Method::POST, &format!("/{LOCAL}"), Write, local)
             .about("Returns this process's ports, and its last request from a NAS volume.")
             .for_peers(),
     ]

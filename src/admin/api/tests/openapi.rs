@@ -188,16 +188,17 @@ async fn the_described_permissions_are_enforced() {
     }
     assert_eq!(
         unusual.join(", "),
-        "GET /directory, POST /explain, POST /nas/{name}/backup, POST /nas/{name}/changes, \
-         POST /nas/{name}/detach, POST /objects/where, POST /plan/add, POST /plan/drain, \
+        "GET /directory, POST /explain, POST /nas/{name}/addresses, POST /nas/{name}/backup, \
+         POST /nas/{name}/changes, POST /nas/{name}/detach, POST /nas/{name}/presence, \
+         POST /objects/where, POST /plan/add, POST /plan/drain, \
          POST /plan/fail, POST /plan/remove, POST /plan/stop, GET /remotes, GET /remotes/{name}, \
          POST /search, GET /token, GET /token/join, POST /top/buckets, POST /top/users"
     );
     assert_eq!(
         for_peers.join(" "),
         "/activity/local/requests /activity/local/top /backups /backups /directory /directory \
-         /keyring/exchange /local /local/events /local/locate /local/traffic /local/version \
-         /restore/holdings"
+         /keyring/exchange /local /local/events /local/locate /local/nas /local/traffic \
+         /local/version /restore/holdings"
     );
 }
 
