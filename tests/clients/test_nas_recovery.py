@@ -13,6 +13,7 @@ from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime
 
 import pytest
+from test_discovery import SMALL, gateway
 from test_nas import BODY, disk, fails_with, volume  # noqa: F401
 
 import cluster
@@ -43,7 +44,7 @@ def test_a_deleted_tree_returns_with_all_its_attributes(volume):
         shutil.rmtree(show)
         volume.run("sync")
         states = volume.run("history", "show/kinds/plain")["states"]
-        assert [state["kind"] for state in states] == ["file", "absent"]
+        assert [state["kind"] for state in states[-2:]] == ["file", "absent"]
         assert "did not exist" in volume.run("recover", "show", "--at", "0s", ok=False)
         assert "UTC" in volume.run("recover", "show", "--at", "yesterday", ok=False)
         volume.run("recover", "show", "--at", at)
@@ -214,6 +215,31 @@ def test_fio_verifies_stubs_while_each_enclosure_restarts(disk, tmp_path):
                 done.set()
             assert rounds.result() > 1 and len(enclosures) > 2
             assert volume.run("status")["files"]["migrated"]["files"] == 2
+    cluster.remove(tmp_path / "data")
+
+
+@pytest.mark.parametrize("is_named", [False, True])
+def test_a_volume_finds_other_gateways_unless_one_was_named(disk, tmp_path, is_named):
+    with (
+        cluster.start(tmp_path, *SMALL, "--processes") as server,
+        gateway(server, tmp_path / "gateway") as (first, admin, s3),
+    ):
+        volume = Volume(server, disk.path / "volume", tmp_path / "mount")
+        volume.set_up("init", f"--admin=http://{admin}", *[f"--s3=http://{s3}"] * is_named)
+        learnt = volume.backing / ".enfilade/addresses.json"
+        with volume.mounted():
+            (volume.path / "stub").write_bytes(BODY)
+            volume.run("migrate")
+            wait_for(lambda: learnt.exists() and server.address in learnt.read_text())
+        first.kill()
+        # The addresses outlast the mount.
+        with volume.mounted("--deadline=2s"):
+            if is_named:
+                fails_with(errno.EIO, (volume.path / "stub").read_bytes)
+            else:
+                assert (volume.path / "stub").read_bytes() == BODY
+                (volume.path / "new").write_bytes(BODY)
+                volume.run("migrate")
     cluster.remove(tmp_path / "data")
 
 

@@ -1,11 +1,14 @@
 """`enfilade share --nas` with real Samba and NFS-Ganesha, in front of a tier on MinIO."""
 
+import ctypes.util
 import hashlib
 import json
 import os
 import random
 import re
 import subprocess
+from contextlib import ExitStack
+from functools import partial
 
 from test_shares import nfs_url, share, smbclient
 from test_tiers import MINIO_KEYS, minio  # noqa: F401
@@ -91,3 +94,29 @@ def test_what_nfs_clients_write_is_uploaded_and_objects_appear(server, s3, bucke
         cluster.run("nfs-cp", tmp_path / "upload", url("in/file"))
         cluster.wait_for(lambda: s3.list_objects_v2(Bucket=bucket, Prefix="in/f")["KeyCount"])
         assert s3.get_object(Bucket=bucket, Key="in/file")["Body"].read() == body
+
+
+def test_an_nfs_handle_survives_a_restart_with_other_mounts(server, bucket, tmp_path):
+    libnfs = ctypes.CDLL(ctypes.util.find_library("nfs"))
+    libnfs.nfs_init_context.restype = ctypes.c_void_p
+    file, data = ctypes.c_void_p(), ctypes.create_string_buffer(7)
+
+    def connect(port):
+        nfs = ctypes.c_void_p(libnfs.nfs_init_context())
+        libnfs.nfs_parse_url_dir(nfs, nfs_url(port, "").encode())
+        assert libnfs.nfs_mount(nfs, b"127.0.0.1", b"/") == 0
+        return nfs
+
+    with nas.disk(tmp_path, "ext4") as disk, ExitStack() as mounts:
+        serve = partial(share, server, disk.path / "s", "nfs", bucket, "--nas", "--writable")
+        with serve() as port:
+            (disk.path / "s/state dir/mount/frame").write_bytes(b"picture")
+            assert libnfs.nfs_open(connect(port), b"/frame", os.O_RDONLY, ctypes.byref(file)) == 0
+        for number in range(4):
+            (other := tmp_path / str(number)).mkdir()
+            cluster.run("mount", "-t", "tmpfs", "none", other)
+            mounts.callback(cluster.run, "umount", other)
+        with serve() as port:
+            offset, count = ctypes.c_uint64(0), ctypes.c_uint64(7)
+            assert libnfs.nfs_pread(connect(port), file, offset, count, data) == 7
+        assert data.raw == b"picture"

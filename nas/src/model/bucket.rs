@@ -26,7 +26,7 @@ pub(crate) struct Version {
     pub(crate) body: Option<Bytes>,
     pub(crate) headers: HeaderMap,
     modified_ms: u64,
-    /// When a check last found a file that names it.
+    /// When a check last found a file with its content.
     pub(crate) named_ms: Option<u64>,
 }
 

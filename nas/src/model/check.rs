@@ -77,9 +77,9 @@ impl Clients {
                     "{path} differs from its object"
                 );
                 let version = objects.find(&object.key, Some(&object.version));
-                version
-                    .into_iter()
-                    .for_each(|it| it.named_ms = Some(self.world.now_ms()));
+                if let Some(version) = version.filter(|_| file.state != State::Resident) {
+                    version.named_ms = Some(self.world.now_ms());
+                }
             }
             let contents = expected.files.get_mut(path);
             if expected.ingests.contains_key(body) {

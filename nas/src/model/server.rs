@@ -9,7 +9,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use bytes::Bytes;
 
-use super::bucket::MemoryBucket;
+use super::bucket::{MemoryBucket, Version};
 use super::check::read_tree;
 use super::clients::{Action, Clients, Expected};
 use super::disk::MemoryDisk;
@@ -287,13 +287,10 @@ impl Server {
         volume.follow(false)?;
         // A restored file may be in the way of an object, which would appear once it has gone.
         for key in volume.importer.unusable.lock().keys() {
-            old.world
-                .objects
-                .lock()
-                .keys
-                .get_mut(key)
-                .unwrap()
-                .remove(0);
+            let mut objects = old.world.objects.lock();
+            let versions = objects.keys.get_mut(key).unwrap();
+            let is_own = |it: &Version| it.headers.contains_key("x-amz-meta-uid");
+            versions.remove(versions.iter().position(|it| !is_own(it)).unwrap());
         }
         volume
             .ledger
