@@ -53,7 +53,8 @@ pub(crate) struct Found {
 
 impl Found {
     pub(crate) fn of(file: Handle) -> io::Result<Self> {
-        let (meta, generation) = (file.stat()?, file.generation()?);
+        let meta = file.stat()?;
+        let generation = file.generation()?;
         let inode = meta.inode;
         let id = FileId { inode, generation };
         Ok(Self { id, file, meta })
@@ -121,7 +122,8 @@ impl Backing {
         if meta.file_system != self.root.meta.file_system {
             return Err(Errno::XDEV.into());
         }
-        let (inode, generation) = (meta.inode, file.generation()?);
+        let inode = meta.inode;
+        let generation = file.generation()?;
         let id = FileId { inode, generation };
         Ok(Found { id, file, meta })
     }
@@ -158,7 +160,8 @@ impl Backing {
 
     /// Closes the backing folder to other users, and gives it what new entries of the root inherit.
     pub(crate) fn mirror_root(&self) -> io::Result<()> {
-        let (root, visible) = (&self.root.file, self.visible_root.stat()?);
+        let root = &self.root.file;
+        let visible = self.visible_root.stat()?;
         root.set_attribute(ACCESS_ACL.as_ref(), None)?;
         let inherited = self.visible_root.attribute(DEFAULT_ACL.as_ref())?;
         root.set_attribute(DEFAULT_ACL.as_ref(), inherited.as_deref())?;
@@ -195,7 +198,8 @@ pub(crate) struct Attributes {
 
 impl Attributes {
     pub(crate) fn read(file: &Handle) -> io::Result<Self> {
-        let (meta, mut extended) = (file.stat()?, Vec::new());
+        let meta = file.stat()?;
+        let mut extended = Vec::new();
         for name in file.attribute_names()? {
             if name != mark::NAME {
                 let value = file.attribute(&name)?;

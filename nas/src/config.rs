@@ -240,7 +240,8 @@ impl Folder {
 
     pub(crate) fn save_addresses(&self, addresses: &Addresses) -> Result<()> {
         let path = self.path.join(STATE).join(ADDRESSES);
-        let (new, bytes) = (path.with_extension("new"), serde_json::to_vec(addresses)?);
+        let new = path.with_extension("new");
+        let bytes = serde_json::to_vec(addresses)?;
         fs::write(&new, bytes)?;
         File::open(&new)?.sync_all()?;
         Ok(fs::rename(new, path)?)

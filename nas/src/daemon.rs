@@ -145,9 +145,11 @@ impl Daemon {
 
     /// Starts the workers that talk to the admin API. The result tells of each round of imports.
     fn start_contact(&self, routes: Arc<Routes>) -> Result<Receiver<()>> {
-        let ((followed, has_followed), is_silent) = (sync_channel(1), Arc::clone(&self.is_silent));
+        let (followed, has_followed) = sync_channel(1);
+        let is_silent = Arc::clone(&self.is_silent);
         self.spawn("import", move |it| follow(&it, &is_silent, &followed))?;
-        let (is_silent, folder) = (Arc::clone(&self.is_silent), Arc::clone(&self.folder));
+        let is_silent = Arc::clone(&self.is_silent);
+        let folder = Arc::clone(&self.folder);
         self.spawn("presence", move |volume| attend(&volume, &is_silent))?;
         self.spawn("discovery", move |it| discover(&it, &routes, &folder))?;
         Ok(has_followed)
@@ -158,7 +160,8 @@ impl Daemon {
             backing: self.folder.path().to_owned(),
             mount_point: self.mount_point.clone(),
         };
-        let (listener, stopper) = (control::listen(&self.volume, &paths)?, self.stopper());
+        let listener = control::listen(&self.volume, &paths)?;
+        let stopper = self.stopper();
         self.spawn("control", move |volume| {
             control::serve(&volume, &listener, &paths, &stopper)
         })?;
@@ -233,7 +236,8 @@ impl Daemon {
         let result = self.stopped.recv()?;
         mounting::unmount(&self.mount_point);
         if result.is_ok() && self.volume.check_attached().is_ok() && self.volume.fault().is_none() {
-            let ((done, is_done), is_silent) = (sync_channel(1), Arc::clone(&self.is_silent));
+            let (done, is_done) = sync_channel(1);
+            let is_silent = Arc::clone(&self.is_silent);
             self.spawn("farewell", move |it| {
                 Ok(done.send(take_leave(&it, &is_silent))?)
             })?;

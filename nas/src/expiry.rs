@@ -132,7 +132,8 @@ impl Volume {
 
     /// Deletes an upload at once, unless a file names it.
     pub(crate) fn discard(&self, object: &Object) -> Result<()> {
-        let (key, tag) = (&object.key, object.tag());
+        let key = &object.key;
+        let tag = object.tag();
         let known = self.ledger.known(key, &tag)?;
         let mut rows = Vec::from_iter(known.map(|known| (key.clone(), tag.clone(), known)));
         if self.holders(key, &tag)?.is_empty() {
@@ -145,7 +146,9 @@ impl Volume {
 
     /// Deletes a version, so that no older one becomes current. A fenced server is refused.
     fn delete_version(&self, key: &str, tag: &str) -> Result<()> {
-        let (bucket, version, always) = (&self.cluster.bucket, version_of(tag), HeaderMap::new());
+        let bucket = &self.cluster.bucket;
+        let version = version_of(tag);
+        let always = HeaderMap::new();
         if let [newest, next, ..] = &self.cluster.versions_of(key)?[..]
             && newest.version.as_deref() == Some(version)
             && !next.marker

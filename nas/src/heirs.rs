@@ -1,4 +1,4 @@
-//! What a name hands on when a program saves by replacing its file.
+//! Inheritance between files, for programs that save by replacing a file.
 //!
 //! The new file inherits the mark of the former one, as a resident mark, and the age of its
 //! unprotected changes. A restore then finds the name's last upload, and endless saves cannot put
@@ -30,7 +30,7 @@ const FORMAT: u8 = 1;
 const VACANCY: Duration = Duration::from_secs(60);
 const VACANCIES_MAX: usize = 10_000;
 
-/// What the bucket lacks of a resident file. It means nothing on any other.
+/// The changes of a resident file that the bucket lacks. It is ignored on any other file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Unprotected {
     /// The time of the oldest write to this very file that the bucket lacks.
@@ -95,7 +95,7 @@ impl Unprotected {
     }
 }
 
-/// What a file leaves to the next one of its name.
+/// The state that a file leaves to the next one of its name.
 pub(crate) struct Legacy {
     /// Its last upload, and the rights that belong to that.
     pub(crate) upload: Option<(Mark, Rights)>,
@@ -157,9 +157,11 @@ impl Vacancies {
 impl Volume {
     /// Gives a resident file the legacy of its new name. An upload of its own stays its mark.
     pub(crate) fn inherit(&self, heir: &Found, legacy: Legacy, is_tied: bool) -> io::Result<()> {
-        let (active, file) = (self.files.get(heir.id), &heir.file);
+        let active = self.files.get(heir.id);
+        let file = &heir.file;
         let _open = active.state.lock();
-        let (mark, meta) = (Mark::read(file)?, file.stat()?);
+        let mark = Mark::read(file)?;
+        let meta = file.stat()?;
         if !meta.is_file() || state_of(mark.as_ref(), &meta) != State::Resident {
             return Ok(());
         }
@@ -178,9 +180,11 @@ impl Volume {
 
     /// Takes from a file what is tied to the name that it is about to leave.
     pub(crate) fn disinherit(&self, found: &Found) -> io::Result<()> {
-        let (active, file) = (self.files.get(found.id), &found.file);
+        let active = self.files.get(found.id);
+        let file = &found.file;
         let _open = active.state.lock();
-        let (mark, unprotected) = (Mark::read(file)?, Unprotected::read(file)?);
+        let mark = Mark::read(file)?;
+        let unprotected = Unprotected::read(file)?;
         if !unprotected.is_tied || state_of(mark.as_ref(), &file.stat()?) != State::Resident {
             return Ok(());
         }
@@ -199,9 +203,11 @@ impl Volume {
         begun_ms: u64,
     ) -> io::Result<()> {
         let heir = self.backing.at(place)?;
-        let (active, file) = (self.files.get(heir.id), &heir.file);
+        let active = self.files.get(heir.id);
+        let file = &heir.file;
         let _open = active.state.lock();
-        let (old, mut unprotected) = (Mark::read(file)?, Unprotected::read(file)?);
+        let old = Mark::read(file)?;
+        let mut unprotected = Unprotected::read(file)?;
         let is_resident = state_of(old.as_ref(), &file.stat()?) == State::Resident;
         let is_own = old.is_some() && unprotected.former.is_none();
         if !is_resident || is_own || unprotected.inherited_ms != Some(since_ms) {

@@ -37,7 +37,7 @@ pub struct PathState {
     pub is_outdated: bool,
 }
 
-/// What is known of a path at one time.
+/// The record of a path at one time.
 #[derive(Clone)]
 pub(crate) enum Source {
     /// A catalog, with the inodes from the root to the path, as far as they existed.
@@ -99,10 +99,13 @@ impl Volume {
             !self.config.read_only,
             "a read-only volume has no history: use the bucket's writable volume"
         );
-        let (cluster, sources) = (&self.cluster, Mutex::new(Vec::new()));
-        let (all, unreadable) = (cluster.catalogs()?.into_iter(), Mutex::new(unreadable));
+        let cluster = &self.cluster;
+        let sources = Mutex::new(Vec::new());
+        let all = cluster.catalogs()?.into_iter();
+        let unreadable = Mutex::new(unreadable);
         cluster.each(all.filter(|it| it.is_complete()), |listed| {
-            let (name, completed_ms) = (listed.name.clone(), listed.completed_ms());
+            let name = listed.name.clone();
+            let completed_ms = listed.completed_ms();
             let read = cluster.open_catalog(listed).and_then(|catalog| {
                 let chain = catalog.tree(cluster)?.find(path)?;
                 Ok((Arc::new(catalog), chain))
@@ -132,13 +135,15 @@ impl Volume {
     fn uploads(&self, path: &Path, catalogs: &[(u64, Source)]) -> Result<Vec<(u64, Source)>> {
         let key = names::key_of(path).filter(|key| !key.is_empty());
         let versions = key.map(|key| self.cluster.versions_of(key)).transpose()?;
-        let (versions, sources) = (versions.into_iter().flatten(), Mutex::new(Vec::new()));
+        let versions = versions.into_iter().flatten();
+        let sources = Mutex::new(Vec::new());
         self.cluster
             .each(versions.filter(|it| !it.marker), |entry| {
                 let Some(upload) = self.cluster.upload_of(&entry)? else {
                     return Ok(());
                 };
-                let (key, tag) = (&upload.object.key, upload.object.tag());
+                let key = &upload.object.key;
+                let tag = upload.object.tag();
                 let has_it = |source: &&Source| {
                     let mark = source.inode(path).and_then(|inode| inode.mark.as_ref());
                     mark.is_some_and(|it| it.state != State::Resident && it.object.is(key, &tag))

@@ -316,7 +316,8 @@ impl Volume {
             .parent()
             .zip(path.file_name())
             .context("the path is empty")?;
-        let (folder, object) = (make_folders(above)?, self.cluster.object_of(entry));
+        let folder = make_folders(above)?;
+        let object = self.cluster.object_of(entry);
         let conflict = names::conflict(name, &object.tag());
         let mut stub = None;
         for name in [name, &conflict] {
@@ -365,10 +366,8 @@ impl Volume {
         else {
             return Ok(false);
         };
-        let (file, open) = (
-            self.backing.open(old.id, OFlags::NOATIME)?,
-            active.state.lock(),
-        );
+        let file = self.backing.open(old.id, OFlags::NOATIME)?;
+        let open = active.state.lock();
         if open.writers > 0 || file.has_writer()? {
             return Ok(false);
         }
@@ -407,7 +406,8 @@ impl Volume {
         new: &Found,
         (key, newer): (&str, &[String]),
     ) -> Result<bool> {
-        let (active, staging) = (self.files.get(old.id), &self.backing.staging.file);
+        let active = self.files.get(old.id);
+        let staging = &self.backing.staging.file;
         let (_namespace, open) = (self.namespace.write(), active.state.lock());
         let now = unless_gone(self.backing.at(place))?;
         let Some(now) = now.filter(|now| now.id == old.id && now.meta.is_file()) else {

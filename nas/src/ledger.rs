@@ -321,7 +321,8 @@ impl Ledger {
 
     /// Whether a version counts as used by a file.
     pub(crate) fn is_held(&self, object: &Object, file: FileId) -> Result<bool> {
-        let (key, tag) = (&object.key, object.tag());
+        let key = &object.key;
+        let tag = object.tag();
         Ok(match self.known(key, &tag)? {
             Some(known) if known.unused_since_ms.is_none() => {
                 known.file == Some(file) || self.files_of(key, &tag)?.contains(&file)
@@ -439,7 +440,8 @@ mod tests {
 
     #[test]
     fn a_version_keeps_all_its_files_and_takes_none_once_it_is_condemned() {
-        let (ledger, object) = (Ledger::new(World::new(0).disk()), object("a", "7"));
+        let ledger = Ledger::new(World::new(0).disk());
+        let object = object("a", "7");
         let [one, two, gone] = [1, 2, 3].map(|inode| FileId {
             inode,
             generation: 0,

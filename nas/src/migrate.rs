@@ -48,7 +48,8 @@ fn punch(file: &Handle, mark: &Mark) -> Result<()> {
 /// Writes the runs of `grain` bytes that are not zeros. Returns their length.
 fn write_data(file: &Handle, (bytes, offset): (&[u8], u64), grain: usize) -> io::Result<u64> {
     let is_data = Vec::from_iter(bytes.chunks(grain).map(|block| !is_zeros(block)));
-    let (mut start, mut written) = (0, 0);
+    let mut start = 0;
+    let mut written = 0;
     for run in is_data.chunk_by(|one, next| one == next) {
         let end = bytes.len().min(start + run.len() * grain);
         if run[0] {
@@ -69,7 +70,8 @@ impl Volume {
             return Ok(());
         };
         let open = active.state.lock();
-        let (meta, mark) = (file.stat()?, Mark::read(&file)?);
+        let meta = file.stat()?;
+        let mark = Mark::read(&file)?;
         let object = match (state_of(mark.as_ref(), &meta), mark) {
             _ if meta.size == 0 || meta.links == 0 => return Ok(()),
             // A crash can leave the blocks of a migration or of a recall.
@@ -194,7 +196,9 @@ impl Volume {
         let sparse = self.sparse_size(object)?;
         let mut room = self.reserve(sparse.unwrap_or(object.size))?;
         let grain = sparse.map_or(BLOCK, |_| SPARSE_BLOCK);
-        let (mut digest, mut buffer, mut offset) = (Sha256::new(), Vec::new(), 0);
+        let mut digest = Sha256::new();
+        let mut buffer = Vec::new();
+        let mut offset = 0;
         self.cluster.download(object, &mut |piece| {
             digest.update(&piece);
             buffer.extend_from_slice(&piece);

@@ -84,7 +84,8 @@ impl Volume {
         flags: RenameFlags,
     ) -> io::Result<()> {
         self.check_name(from).and(self.check_name(to))?;
-        let (namespace, now) = (self.namespace.read(), self.clock.elapsed());
+        let namespace = self.namespace.read();
+        let now = self.clock.elapsed();
         let moved = self.backing.child(source, &from.name)?;
         let displaced = unless_gone(self.backing.child(target, &to.name))?;
         let left = Legacy::of(&moved);

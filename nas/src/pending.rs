@@ -114,7 +114,8 @@ impl Pending {
 
     /// Takes files that are due, until [`Self::give_back`].
     pub(crate) fn take(&self, limit: usize) -> Vec<Due> {
-        let (now, now_ms) = (self.after(Duration::ZERO), self.clock.now_ms());
+        let now = self.after(Duration::ZERO);
+        let now_ms = self.clock.now_ms();
         let Table { files, taken } = &mut *self.table.lock();
         let take = |(id, change): (&FileId, &mut Change)| {
             let is_late = now_ms >= change.since_ms + self.max_delay.as_millis() as u64;
@@ -167,7 +168,8 @@ mod tests {
 
     #[test]
     fn a_further_write_delays_the_upload_until_the_maximum_and_keeps_the_age() {
-        let (clock, minute) = (World::new(0), Duration::from_secs(60));
+        let clock = World::new(0);
+        let minute = Duration::from_secs(60);
         let pending = Pending::new(Arc::clone(&clock) as _, minute, 3 * minute);
         let [quiet, busy] = [1, 2].map(|inode| FileId {
             inode,

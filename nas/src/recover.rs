@@ -115,7 +115,8 @@ fn folders_below(tree: &Tree<'_>, top: FileId) -> Result<HashSet<FileId>> {
         }
         Ok(())
     })?;
-    let (mut found, mut unvisited) = (HashSet::new(), vec![top]);
+    let mut found = HashSet::new();
+    let mut unvisited = vec![top];
     while let Some(folder) = unvisited.pop() {
         found.insert(folder);
         unvisited.extend(children.remove(&folder).unwrap_or_default().into_values());
@@ -126,7 +127,8 @@ fn folders_below(tree: &Tree<'_>, top: FileId) -> Result<HashSet<FileId>> {
 impl Volume {
     /// Removes what an interrupted recovery has left, which would keep versions for ever.
     pub(crate) fn clear_recovery(&self) -> Result<()> {
-        let (backing, _turn) = (&self.backing, self.recovering.try_lock());
+        let backing = &self.backing;
+        let _turn = self.recovering.try_lock();
         let left = unless_gone(backing.child(&backing.staging.file, SCRATCH.as_ref()))?;
         left.filter(|_| _turn.is_some())
             .map_or(Ok(()), |scratch| backing.empty(&scratch))
@@ -135,7 +137,8 @@ impl Volume {
     /// Recovers the newest state of `path` up to `at_ms`, under the name `to`.
     pub(crate) fn recover(&self, path: &Path, at_ms: u64, to: &Path) -> Result<Recovered> {
         self.check_attached()?;
-        let (_turn, backing) = (self.recovering.lock(), &self.backing);
+        let _turn = self.recovering.lock();
+        let backing = &self.backing;
         let (time_ms, mut source, chain) = self.choose(path, at_ms)?;
         let inode = match &source {
             Source::Upload(upload) => upload.inode(),
@@ -194,7 +197,8 @@ impl Volume {
     /// The first missing name on the way to `to`, and its folder. An existing `to` must be an empty
     /// folder.
     fn destination(&self, to: &Path, kind: FileType) -> Result<(PathBuf, FileId)> {
-        let (backing, mut target) = (&self.backing, PathBuf::new());
+        let backing = &self.backing;
+        let mut target = PathBuf::new();
         let mut found = backing.find(backing.root.id)?;
         for name in to {
             ensure!(found.meta.is_dir(), "{target:?} is no folder; use --to");
@@ -238,7 +242,8 @@ impl Volume {
         let mut builder = Builder::new(&self.backing, scratch, 0, later);
         builder.graft(OUTSIDE, scratch.id);
         builder.destination = Some((scratch.id, destination));
-        let (mut top, mut is_folder) = (OUTSIDE, false);
+        let mut top = OUTSIDE;
+        let mut is_folder = false;
         for (name, mut inode) in steps {
             let above = std::mem::replace(&mut top, inode.id);
             is_folder = inode.kind() == FileType::Directory;
@@ -308,7 +313,9 @@ impl Volume {
 
     /// Enters the stubs below `built` in the ledger, and removes those whose version has expired.
     fn hold_all(&self, scratch: &Found, built: &Path) -> Result<Recovered> {
-        let (backing, mut recovered, mut batch) = (&self.backing, Recovered::default(), Vec::new());
+        let backing = &self.backing;
+        let mut recovered = Recovered::default();
+        let mut batch = Vec::new();
         let mut hold = |batch: &mut Vec<(Option<Object>, FileId, Place, PathBuf)>| {
             let stubs = batch.iter().filter_map(|it| Some((it.0.as_ref()?, it.1)));
             let mut verdicts = self.hold(stubs)?.into_iter();
@@ -340,7 +347,8 @@ impl Volume {
     }
 
     fn publish(&self, (from, old): (&Found, &OsStr), to: &Found, name: &OsStr) -> Result<()> {
-        let (place, namespace) = (Place::new(to.id, name), self.namespace.read());
+        let place = Place::new(to.id, name);
+        let namespace = self.namespace.read();
         self.check_attached()?;
         let moved = (from.file).rename(old, (&to.file, name), RenameFlags::NOREPLACE);
         moved.with_context(|| format!("cannot create {name:?}; name another with --to"))?;

@@ -34,8 +34,11 @@ fn shorten(hash: Sha256) -> Digest {
 
 impl Rights {
     pub(crate) fn read(file: &Handle) -> io::Result<Self> {
-        let (meta, mut hash) = (file.stat()?, Sha256::new());
-        let (user, group, mode) = (meta.user, meta.group, meta.mode & 0o777);
+        let meta = file.stat()?;
+        let mut hash = Sha256::new();
+        let user = meta.user;
+        let group = meta.group;
+        let mode = meta.mode & 0o777;
         for number in [user, group, mode] {
             hash.update(number.to_le_bytes());
         }
@@ -80,7 +83,8 @@ impl Backing {
         folder: FileId,
         swap: Option<(FileId, FileId)>,
     ) -> io::Result<Digest> {
-        let (mut folder, mut hash) = (self.find(folder)?, Sha256::new());
+        let mut folder = self.find(folder)?;
+        let mut hash = Sha256::new();
         loop {
             if let Some((_, other)) = swap.filter(|(one, _)| *one == folder.id) {
                 folder = self.find(other)?;

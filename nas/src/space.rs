@@ -140,9 +140,8 @@ impl Volume {
         }
         space.reserved.fetch_add(bytes, SeqCst);
         let reservation = Reservation { space, left: bytes };
-        let (deadline, fits) = (self.clock.elapsed() + RECALL_WAIT, || {
-            self.excess(100, 0) == 0
-        });
+        let deadline = self.clock.elapsed() + RECALL_WAIT;
+        let fits = || self.excess(100, 0) == 0;
         if !fits() {
             space.is_wanted.store(true, SeqCst);
         }
@@ -158,7 +157,8 @@ impl Volume {
     /// Frees space whenever the fill is above the high watermark, until the process ends.
     pub(crate) fn keep_space(&self) -> Result<()> {
         let (space, mut candidates) = (&self.space, Vec::new());
-        let (mut retry, mut pause) = (self.clock.elapsed(), Duration::ZERO);
+        let mut retry = self.clock.elapsed();
+        let mut pause = Duration::ZERO;
         loop {
             self.clock.sleep(5 * POLL);
             let is_wanted = space.is_wanted.load(SeqCst);

@@ -167,8 +167,10 @@ impl Stream {
         range: Range<u64>,
         memory: Option<SemaphorePermit<'static>>,
     ) -> Span {
-        let (sender, object) = (Arc::clone(routes), Arc::clone(&self.object));
-        let (progress, wanted) = (Arc::clone(&self.progress), range.clone());
+        let sender = Arc::clone(routes);
+        let object = Arc::clone(&self.object);
+        let progress = Arc::clone(&self.progress);
+        let wanted = range.clone();
         let task = AbortOnDropHandle::new(routes.runtime.spawn(async move {
             let mut pieces = Vec::new();
             let take = |piece| {

@@ -14,7 +14,9 @@ impl Backing {
     /// The owner of a folder, and its permissions, which what comes from S3 inherits.
     fn owner(&self, folder: &Found) -> io::Result<(Creator, u32)> {
         let meta = self.holder(folder.id, &folder.file).stat()?;
-        let (user, group, umask) = (meta.user, meta.group, 0);
+        let user = meta.user;
+        let group = meta.group;
+        let umask = 0;
         Ok((Creator { user, group, umask }, meta.mode & 0o777))
     }
 

@@ -39,7 +39,8 @@ impl Volume {
             self.ledger.point(missing, &|id| self.may_exist(id))
         };
         self.backing.walk_files(&mut |entry| {
-            let (id, file) = (entry.found.id, &entry.found.file);
+            let id = entry.found.id;
+            let file = &entry.found.file;
             let mark = match Mark::read(file) {
                 Ok(mark) => mark,
                 Err(error) => {
@@ -71,10 +72,12 @@ impl Volume {
         while self.pending.len() > PENDING_MAX {
             self.clock.sleep(Duration::from_secs(1));
         }
-        let (id, file) = (entry.found.id, &entry.found.file);
+        let id = entry.found.id;
+        let file = &entry.found.file;
         let active = self.files.get(id);
         let _open = active.state.lock();
-        let (meta, unprotected) = (file.stat()?, Unprotected::read(file)?);
+        let meta = file.stat()?;
+        let unprotected = Unprotected::read(file)?;
         let is_resident = state_of(Mark::read(file)?.as_ref(), &meta) == State::Resident;
         if is_resident && meta.links > 0 {
             let place = Some(entry.place.clone());

@@ -81,7 +81,8 @@ impl Volume {
         cluster: Cluster,
         recalls: SyncSender<FileId>,
     ) -> Result<Self> {
-        let (backing, clock) = (Backing::new(disk)?, Arc::clone(&cluster.clock));
+        let backing = Backing::new(disk)?;
+        let clock = Arc::clone(&cluster.clock);
         let successor = backing.state.attribute(SUCCESSOR.as_ref())?;
         let successor = successor.and_then(|text| String::from_utf8(text).ok()?.parse().ok());
         Ok(Self {
@@ -140,7 +141,8 @@ impl Volume {
         if let Some(epoch) = epoch.filter(|epoch| *epoch > self.config.epoch) {
             self.is_fenced.store(true, Ordering::SeqCst);
             tracing::error!(epoch, "{FENCED}");
-            let (state, text) = (&self.backing.state, epoch.to_string());
+            let state = &self.backing.state;
+            let text = epoch.to_string();
             state.set_attribute(SUCCESSOR.as_ref(), Some(text.as_bytes()))?;
             state.sync()?;
         }

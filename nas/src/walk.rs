@@ -63,7 +63,8 @@ impl Backing {
 
     /// Removes everything below a folder that no client uses.
     pub(crate) fn empty(&self, top: &Found) -> Result<()> {
-        let (mut unlisted, mut folders) = (vec![top.id], Vec::new());
+        let mut unlisted = vec![top.id];
+        let mut folders = Vec::new();
         while let Some(id) = unlisted.pop() {
             let folder = self.open(id, OFlags::PATH)?;
             self.list(id, &mut |name, found| {

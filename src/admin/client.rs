@@ -114,10 +114,8 @@ impl AdminClient {
 
     fn signed(url: &str, ca_file: Option<&Path>, signer: Signer) -> Result<Self> {
         let uri = parse_url(url)?;
-        let (https, builder) = (
-            uri.scheme_str() == Some("https"),
-            Client::builder(TokioExecutor::new()),
-        );
+        let https = uri.scheme_str() == Some("https");
+        let builder = Client::builder(TokioExecutor::new());
         let pool = if https {
             let config = enfilade_crypto::tls::client::config(ca_file);
             let config = config.with_context(|| format!("--ca-cert ({CA_VARIABLE})"))?;

@@ -26,7 +26,8 @@ pub(crate) async fn attach(cluster: &Cluster, bucket: &str) {
     };
     let view = cluster.metadata.watch(0, Duration::ZERO).await.unwrap();
     let volumes = Volumes(vec![volume(1, "nas"), volume(2, "reader")]);
-    let (edits, expected) = (volumes.edits(view.buckets[bucket].id, 0), None);
+    let edits = volumes.edits(view.buckets[bucket].id, 0);
+    let expected = None;
     (cluster.apply(RootCommand::EditDocuments { edits, expected })).await;
 }
 
@@ -40,10 +41,8 @@ async fn changes(cluster: &Cluster, volume: u64) -> Vec<String> {
 #[tokio::test(start_paused = true)]
 async fn only_the_attached_volume_deletes_versions_and_it_hears_of_other_writes() {
     let cluster = Cluster::start().await;
-    let (root, nas) = (
-        versioned(&cluster).await,
-        cluster.user("nas", Some(EVERYTHING)).await,
-    );
+    let root = versioned(&cluster).await;
+    let nas = cluster.user("nas", Some(EVERYTHING)).await;
     attach(&cluster, "bucket").await;
     let own = nas.put("/bucket/own", "1").await.expect(200);
     let version = own.header("x-amz-version-id");
@@ -93,10 +92,8 @@ async fn lifecycle_rules_expire_nothing_in_an_attached_bucket() {
 #[tokio::test(start_paused = true)]
 async fn a_full_quota_admits_only_the_catalogs_and_the_marker_of_an_attached_volume() {
     let cluster = Cluster::start().await;
-    let (root, nas) = (
-        versioned(&cluster).await,
-        cluster.user("nas", Some(EVERYTHING)).await,
-    );
+    let root = versioned(&cluster).await;
+    let nas = cluster.user("nas", Some(EVERYTHING)).await;
     root.put("/bucket/full", "1").await.expect(200);
     let id = cluster.gateway.view().root().buckets["bucket"].id;
     crate::quotas::set(&cluster, Subject::Bucket(id), Some(1), Some(1)).await;

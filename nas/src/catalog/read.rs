@@ -77,7 +77,8 @@ impl Cluster {
             entry.len <= CHUNK_MAX as u64,
             "its object {part} is too large"
         );
-        let (object, mut bytes) = (self.object_of(entry), Vec::new());
+        let object = self.object_of(entry);
+        let mut bytes = Vec::new();
         self.bucket
             .get(&object, range.unwrap_or(0..entry.len), &mut |piece| {
                 bytes.extend_from_slice(&piece);
@@ -162,7 +163,8 @@ impl Tree<'_> {
         };
         for block in blocks {
             if block.folders.iter().any(|folder| wanted(*folder)) {
-                let (chunk, range) = (chunk_name(block.chunk), Some(block.range.clone()));
+                let chunk = chunk_name(block.chunk);
+                let range = Some(block.range.clone());
                 let part = (&self.catalog.listed, &*chunk, range);
                 let records = self.cluster.read_checked(part, &hex::encode(block.hash))?;
                 decode(&records, visit)?;

@@ -33,7 +33,8 @@ impl Volume {
     /// Deletes the catalogs that are not kept. Returns the time at which the oldest of the others
     /// began; 0 if there is none, or if one cannot be read.
     pub(crate) fn prune_catalogs(&self, agreed_ms: u64) -> Result<u64> {
-        let (_turn, cluster) = (self.cataloguing.lock(), &self.cluster);
+        let _turn = self.cataloguing.lock();
+        let cluster = &self.cluster;
         let (complete, mut spare): (Vec<_>, Vec<_>) =
             (cluster.catalogs()?.into_iter()).partition(Listed::is_complete);
         let mut begun = Vec::new();
@@ -50,7 +51,8 @@ impl Volume {
         // Until a restore is checked, the catalogs from before it may be needed again.
         let awaits_check = self.ledger.progress()?.awaits_check;
         let own = format!("{:010}-", self.config.epoch);
-        let (mut kept_ms, verdicts) = (Vec::new(), retained(&times, agreed_ms, keep_ms));
+        let mut kept_ms = Vec::new();
+        let verdicts = retained(&times, agreed_ms, keep_ms);
         for ((listed, begun), is_kept) in complete.into_iter().zip(begun).zip(verdicts) {
             match is_kept || awaits_check && !listed.name.starts_with(&own) {
                 true => kept_ms.push(begun.unwrap_or(0)),
@@ -64,7 +66,8 @@ impl Volume {
     fn delete_catalog(&self, listed: &Listed) -> Result<()> {
         // The manifest is the last key, and goes first.
         for entry in listed.entries.iter().rev() {
-            let (bucket, version) = (&self.cluster.bucket, entry.version.as_deref());
+            let bucket = &self.cluster.bucket;
+            let version = entry.version.as_deref();
             match bucket.delete(&entry.key, version, &HeaderMap::new()) {
                 // The bucket's default retention may lock it.
                 Err(RemoteError::Denied(_)) => break,
@@ -92,7 +95,8 @@ mod tests {
 
     #[test]
     fn frequent_catalogs_thin_to_hours_and_days_and_end_with_keep_deleted() {
-        let (step, now_ms) = (HOUR_MS / 4, 40 * DAY_MS);
+        let step = HOUR_MS / 4;
+        let now_ms = 40 * DAY_MS;
         let kept = survivors((0..=now_ms).step_by(step as usize), 30 * DAY_MS);
         let days = (11..=39).map(|day| day * DAY_MS);
         let hours = (1..=23).map(|hour| 39 * DAY_MS + hour * HOUR_MS);

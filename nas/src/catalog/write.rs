@@ -58,10 +58,8 @@ impl Writer<'_> {
 
     /// Writes an object, and returns its hash.
     fn put(&self, part: &str, body: Vec<u8>) -> Result<String> {
-        let (key, hash) = (
-            format!("{PREFIX}{}/{part}", self.name),
-            Sha256::digest(&body),
-        );
+        let key = format!("{PREFIX}{}/{part}", self.name);
+        let hash = Sha256::digest(&body);
         (self.volume.cluster).put(&key, &HeaderMap::new(), &body.into())?;
         Ok(hex::encode(hash))
     }
@@ -135,11 +133,13 @@ impl Writer<'_> {
     }
 
     fn describe(&self, found: &Found) -> Result<Box<Inode>> {
-        let (volume, file) = (self.volume, &found.file);
+        let volume = self.volume;
+        let file = &found.file;
         // The lock keeps an inherited mark together with the rights that belong to it.
         let active = volume.files.get(found.id);
         let open = active.state.lock();
-        let (meta, mut attributes) = (file.stat()?, Attributes::read(file)?);
+        let meta = file.stat()?;
+        let mut attributes = Attributes::read(file)?;
         let mark = meta.is_file().then(|| Mark::read(file)).transpose()?;
         let mut mark = mark.flatten();
         let state = state_of(mark.as_ref(), &meta);
@@ -198,7 +198,8 @@ impl Volume {
 
     /// Returns the agreed time at its start. A catalog is written even while the admin API is down.
     fn write_next_catalog(&self) -> Result<Option<u64>> {
-        let (epoch, agreed_ms) = (self.config.epoch, self.cluster.agreed_ms().ok());
+        let epoch = self.config.epoch;
+        let agreed_ms = self.cluster.agreed_ms().ok();
         let begun_ms = agreed_ms.unwrap_or_else(|| self.clock.now_ms());
         let all = self.cluster.catalogs()?.into_iter();
         let numbers = all.filter_map(|listed| listed.name.split_once('-')?.1.parse::<u64>().ok());

@@ -57,7 +57,8 @@ impl Addresses {
         };
         let admin = |ports: &Ports| url(&config.admin, ports, ports.admin.clone());
         let gateway = |ports: &Ports| {
-            let (listen, host) = (ports.s3?, host_of(&ports.admin)?);
+            let listen = ports.s3?;
+            let host = host_of(&ports.admin)?;
             // A certificate names the host that the process advertises.
             let address = match ports.tls || listen.ip().is_unspecified() {
                 true => format!("{host}:{}", listen.port()),

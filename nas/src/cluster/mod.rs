@@ -1,4 +1,4 @@
-//! What a volume asks of its cluster, in terms of the requests in `bucket`.
+//! A volume's operations on its cluster, built from the requests in `bucket`.
 
 pub(crate) mod addresses;
 pub(crate) mod bucket;
@@ -275,7 +275,8 @@ impl Cluster {
 
     /// The versions and delete markers of one key, from the newest.
     pub(crate) fn versions_of(&self, key: &str) -> Result<Vec<Entry>> {
-        let (mut entries, mut after) = (Vec::new(), None);
+        let mut entries = Vec::new();
+        let mut after = None;
         loop {
             let page = self.bucket.list(key, after.as_ref())?;
             entries.extend(page.entries.into_iter().filter(|entry| entry.key == key));

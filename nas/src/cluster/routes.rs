@@ -111,7 +111,8 @@ impl<T: Clone> Pool<T> {
 
     /// Repeats a request until it gets a response, or the deadline has passed.
     async fn persist<R, F: Future<Output = Reply<R>>>(&self, call: impl Fn(T) -> F) -> Reply<R> {
-        let (began, mut retry) = (Instant::now(), Retry::default());
+        let began = Instant::now();
+        let mut retry = Retry::default();
         loop {
             let (url, client) = self.current();
             let cause = match call(client).await {
@@ -170,7 +171,8 @@ fn open_gateway(config: &Config, ca_pem: Option<&String>, url: &str) -> Result<S
         access_key: config.access_key.clone(),
         secret_key: config.secret_key.clone(),
     };
-    let (bucket, prefix) = (config.bucket.clone(), String::new());
+    let bucket = config.bucket.clone();
+    let prefix = String::new();
     let endpoint = Endpoint {
         location: Location::S3 { bucket, prefix },
         endpoint: Some(url.to_owned()),
@@ -202,7 +204,8 @@ impl Routes {
 
     /// Uses these addresses beside the configured ones.
     pub(crate) fn learn(&self, addresses: &Addresses) {
-        let (config, _runtime) = (&self.config, self.runtime.enter());
+        let config = &self.config;
+        let _runtime = self.runtime.enter();
         let (admins, gateways) = addresses.urls(config);
         self.admins.learn(&config.admin, &admins, &self.open_admin);
         let open = |url: &str| open_gateway(config, self.ca_pem.as_ref(), url);
@@ -217,7 +220,8 @@ impl Routes {
         mut take: impl FnMut(Bytes) -> Result<()>,
     ) -> Result<()> {
         let (version, etag) = (Some(object.version.as_str()), Some(object.etag.as_str()));
-        let (began, mut retry) = (Instant::now(), Retry::default());
+        let began = Instant::now();
+        let mut retry = Retry::default();
         loop {
             let (url, s3) = self.gateways.current();
             let attempt = async {
@@ -307,7 +311,8 @@ impl Bucket for Routes {
 
     fn put_part(&self, key: &str, upload: &str, number: u32, body: &Bytes) -> Reply<HeaderMap> {
         self.s3(|s3| async move {
-            let (headers, body) = (HeaderMap::new(), vec![body.clone()]);
+            let headers = HeaderMap::new();
+            let body = vec![body.clone()];
             s3.put_part(key, upload, number, headers, body).await
         })
     }

@@ -69,7 +69,8 @@ impl Session<'_> {
     }
 
     pub(super) fn run(&self, request: Request) -> Result<()> {
-        let (volume, folder) = (self.volume, self.folder(request.folder)?);
+        let volume = self.volume;
+        let folder = self.folder(request.folder)?;
         ensure!(
             !volume.is_fenced() || request.command == Command::Status,
             FENCED

@@ -95,7 +95,8 @@ impl Session<'_> {
         visible.mtime = root.file.stat()?.mtime;
         backing.disk.sync()?;
         // The workers find nothing under the old name, so they cannot create files there again.
-        let (state, config) = (paths.backing.join(STATE), &volume.config);
+        let state = paths.backing.join(STATE);
+        let config = &volume.config;
         let removed = paths.backing.join(format!("{STATE}-{}", config.id));
         fs::rename(state, &removed)?;
         fs::remove_dir_all(removed)?;

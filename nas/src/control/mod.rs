@@ -241,7 +241,8 @@ pub fn call(
         "cannot manage {shown}: that needs root; use sudo"
     );
     let is_past = matches!(command, Command::History | Command::Recover(..));
-    let ((backing, (folder, name)), mut to) = (resolve(path, !is_past)?, None);
+    let (backing, (folder, name)) = resolve(path, !is_past)?;
+    let mut to = None;
     if let Command::Recover(_, Some(destination)) = &command {
         let (other, found) = resolve(destination.as_ref(), false)?;
         ensure!(

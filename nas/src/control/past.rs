@@ -53,7 +53,8 @@ impl Session<'_> {
             report.notes.extend(notes);
         }
         report.notes.extend(lacks.warnings);
-        let (files, bytes) = (recovered.files, recovered.bytes);
+        let files = recovered.files;
+        let bytes = recovered.bytes;
         (report.files).insert("recovered".to_owned(), Count { files, bytes });
         report.recovered_ms = Some(recovered.time_ms);
         Ok(())

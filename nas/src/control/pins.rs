@@ -25,8 +25,10 @@ impl Session<'_> {
 
     /// Fails unless the target and all that is pinned fit below the high watermark.
     fn check_room(&self, target: &Target) -> Result<()> {
-        let (volume, high) = (self.volume, self.volume.settings.high);
-        let (mut needed, mut counted) = (0, HashSet::new());
+        let volume = self.volume;
+        let high = self.volume.settings.high;
+        let mut needed = 0;
+        let mut counted = HashSet::new();
         self.visit(target, &mut |entry| {
             if counted.insert(entry.found.id) {
                 needed += self.needed(&entry)?;
@@ -38,7 +40,8 @@ impl Session<'_> {
         }
         let mut freeable = 0;
         volume.backing.walk_files(&mut |entry| {
-            let (id, links) = (entry.found.id, entry.found.meta.links);
+            let id = entry.found.id;
+            let links = entry.found.meta.links;
             if counted.contains(&id) || links > 1 && !counted.insert(id) {
                 return Ok(());
             }

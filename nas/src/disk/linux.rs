@@ -298,7 +298,8 @@ impl Inode for Descriptor {
     }
 
     fn link(&self, name: &OsStr, inode: &Handle) -> io::Result<()> {
-        let (source, flags) = (link(file(inode)), AtFlags::SYMLINK_FOLLOW);
+        let source = link(file(inode));
+        let flags = AtFlags::SYMLINK_FOLLOW;
         Ok(rustix::fs::linkat(CWD, source, &self.0, name, flags)?)
     }
 

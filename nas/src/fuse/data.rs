@@ -160,7 +160,8 @@ impl Mount {
         &self,
         work: impl FnOnce(&Volume) -> T + Send + 'static,
     ) -> io::Result<Receiver<T>> {
-        let (volume, (sender, result)) = (Arc::clone(&self.volume), sync_channel(1));
+        let volume = Arc::clone(&self.volume);
+        let (sender, result) = sync_channel(1);
         std::thread::Builder::new().spawn(move || drop(sender.send(work(&volume))))?;
         Ok(result)
     }
@@ -214,7 +215,8 @@ impl Mount {
     }
 
     pub(super) fn sync(&self, handle: FileHandle, only_data: bool) -> io::Result<()> {
-        let (Opened { active, writes }, (file, _)) = (self.handle(handle)?, self.source(handle)?);
+        let Opened { active, writes } = self.handle(handle)?;
+        let (file, _) = self.source(handle)?;
         let file = linux::file(&file);
         let result = if only_data {
             file.sync_data()

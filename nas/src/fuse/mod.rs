@@ -228,7 +228,8 @@ impl Filesystem for Overlay {
         device: u32,
         reply: ReplyEntry,
     ) {
-        let (new, creator) = (New::Node(mode, device.into()), creator(request, umask));
+        let new = New::Node(mode, device.into());
+        let creator = creator(request, umask);
         entry(
             reply,
             self.0.make(parent, name, |it| it.make(name, new, creator)),
@@ -244,7 +245,8 @@ impl Filesystem for Overlay {
         umask: u32,
         reply: ReplyEntry,
     ) {
-        let (new, creator) = (New::Folder(mode), creator(request, umask));
+        let new = New::Folder(mode);
+        let creator = creator(request, umask);
         entry(
             reply,
             self.0.make(parent, name, |it| it.make(name, new, creator)),
@@ -259,10 +261,8 @@ impl Filesystem for Overlay {
         target: &Path,
         reply: ReplyEntry,
     ) {
-        let (new, creator) = (
-            New::Link(target.as_os_str().as_bytes()),
-            creator(request, 0),
-        );
+        let new = New::Link(target.as_os_str().as_bytes());
+        let creator = creator(request, 0);
         entry(
             reply,
             self.0.make(parent, name, |it| it.make(name, new, creator)),
@@ -300,7 +300,8 @@ impl Filesystem for Overlay {
     }
 
     fn open(&self, request: &Request, node: INodeNo, flags: OpenFlags, reply: ReplyOpen) {
-        let (writes, user) = (flags.acc_mode() != OpenAccMode::O_RDONLY, request.uid());
+        let writes = flags.acc_mode() != OpenAccMode::O_RDONLY;
+        let user = request.uid();
         let open = move |mount: &Mount| {
             let open = |id| mount.open(id, (flags, user), |file| reply.open_backing(file));
             respond!(reply, mount.id(node).and_then(open), (handle, backing) => match backing {

@@ -86,8 +86,8 @@ impl Mount {
         (new_parent, new_name): (INodeNo, &OsStr),
         flags: u32,
     ) -> io::Result<()> {
-        let ((from, source), (to, target)) =
-            (self.place(parent, name)?, self.place(new_parent, new_name)?);
+        let (from, source) = self.place(parent, name)?;
+        let (to, target) = self.place(new_parent, new_name)?;
         let flags = RenameFlags::from_bits_retain(flags);
         self.volume.rename((&from, &source), (&to, &target), flags)
     }

@@ -55,10 +55,8 @@ impl Objects {
     }
 
     pub(crate) fn is_backed_up(&mut self, object: &Object) -> bool {
-        let (backup_ms, found) = (
-            self.backup_ms,
-            self.find(&object.key, Some(&object.version)),
-        );
+        let backup_ms = self.backup_ms;
+        let found = self.find(&object.key, Some(&object.version));
         found.is_some_and(|version| version.modified_ms <= backup_ms)
     }
 
@@ -69,7 +67,8 @@ impl Objects {
         now_ms: u64,
     ) -> HeaderMap {
         self.last_number += 1;
-        let (number, len) = (self.last_number, body.as_ref().map_or(0, Bytes::len));
+        let number = self.last_number;
+        let len = body.as_ref().map_or(0, Bytes::len);
         let own = [
             ("x-amz-version-id", number.to_string()),
             ("etag", format!("\"e{number}\"")),
@@ -123,8 +122,10 @@ fn missing() -> RemoteError {
 
 impl MemoryBucket {
     fn request<T>(&self, work: impl FnOnce(&mut Objects, u64) -> Reply<T>) -> Reply<T> {
-        let (world, lost) = (&self.0, RemoteError::Unavailable("no response".to_owned()));
-        let (fault, mut objects) = (world.step(Step::Request), world.objects.lock());
+        let world = &self.0;
+        let lost = RemoteError::Unavailable("no response".to_owned());
+        let fault = world.step(Step::Request);
+        let mut objects = world.objects.lock();
         match fault {
             _ if objects.epoch > self.1 => Err(RemoteError::Denied("no such key".to_owned())),
             None => work(&mut objects, world.now_ms()),
@@ -160,7 +161,8 @@ impl Bucket for MemoryBucket {
         range: Range<u64>,
         take: &mut dyn FnMut(Bytes) -> Result<()>,
     ) -> Result<()> {
-        let (start, end) = (range.start as usize, range.end as usize);
+        let start = range.start as usize;
+        let end = range.end as usize;
         for start in (start..end).step_by(16_000) {
             let body = self.request(|objects, _| objects.body(object).ok_or_else(missing))?;
             take(body.slice(start..end.min(start + 16_000)))?;
@@ -189,7 +191,8 @@ impl Bucket for MemoryBucket {
             let Some(found) = objects.find(key, version) else {
                 return Ok(());
             };
-            let (number, kept_ms) = (found.number, super::KEEP.as_millis() as u64);
+            let number = found.number;
+            let kept_ms = super::KEEP.as_millis() as u64;
             if version.is_some() {
                 if found.named_ms.is_some_and(|ms| now_ms < ms + kept_ms) {
                     (self.0.violations.lock()).push(format!("{key} has expired early"));
@@ -257,7 +260,8 @@ impl Bucket for MemoryBucket {
                 }
                 return Ok(response);
             }
-            let (changes, done) = (&mut objects.changes, &body["acknowledge"][0]["sequence"]);
+            let changes = &mut objects.changes;
+            let done = &body["acknowledge"][0]["sequence"];
             changes.retain(|number, _| Some(*number) > done.as_u64());
             let last = changes.keys().last();
             let positions = Vec::from_iter(last.map(|it| json!({"sequence": it, "dropped": 0})));

@@ -1,4 +1,4 @@
-//! What must hold after any step, read from the disk and the bucket without the volume.
+//! The invariants after any step, read from the disk and the bucket without the volume.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +15,7 @@ use crate::disk::Stat;
 use crate::mark::{Mark, State};
 
 pub(crate) struct File {
-    /// What a reader gets; `None` for a stub without its version.
+    /// Its content; `None` for a stub without its version.
     pub(crate) body: Option<Bytes>,
     pub(crate) state: State,
     pub(crate) mark: Option<Mark>,
@@ -26,14 +26,16 @@ pub(crate) type Tree = BTreeMap<String, File>;
 
 /// The regular files of a disk, by path.
 pub(crate) fn read_tree(world: &World, disk: &MemoryDisk) -> Tree {
-    let (nodes, mut tree) = (disk.peek(|image| image.nodes.clone()), Tree::new());
+    let nodes = disk.peek(|image| image.nodes.clone());
+    let mut tree = Tree::new();
     let mut unvisited = vec![(String::new(), TOP)];
     while let Some((path, inode)) = unvisited.pop() {
         let node = &nodes[&inode];
         let entries = node.entries.iter().filter(|(name, _)| *name != STATE);
         unvisited.extend(entries.map(|(name, it)| (format!("{path}/{}", name.display()), *it)));
         if node.stat.is_file() {
-            let (mark, size) = (node.mark(), node.data.len() as u64);
+            let mark = node.mark();
+            let size = node.data.len() as u64;
             let state = mark
                 .as_ref()
                 .map_or(State::Resident, |it| it.state_at(size));
@@ -62,7 +64,8 @@ impl Clients {
         if let Some(violation) = self.world.violations.lock().first() {
             bail!("{violation}");
         }
-        let (tree, expected) = (self.tree(), &mut *self.expected.lock());
+        let tree = self.tree();
+        let expected = &mut *self.expected.lock();
         let mut objects = self.world.objects.lock();
         let missing = expected.files.keys().find(|it| !tree.contains_key(*it));
         ensure!(missing.is_none(), "{missing:?} is missing");
@@ -106,7 +109,8 @@ impl Clients {
 
     /// After an import has succeeded, the objects from before it must be files.
     pub(crate) fn adopt(&self, ingests: Vec<Bytes>) -> Result<()> {
-        let (tree, expected) = (self.tree(), &mut *self.expected.lock());
+        let tree = self.tree();
+        let expected = &mut *self.expected.lock();
         for body in ingests {
             let found = tree.iter().find(|it| it.1.body.as_ref() == Some(&body));
             match (expected.ingests.remove(&body), found) {

@@ -21,7 +21,7 @@ use crate::file::Opened;
 use crate::mark::State;
 use crate::volume::Volume;
 
-/// What a client does to a file.
+/// A client's operation on a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Action {
     Create,
@@ -103,7 +103,9 @@ impl Clients {
     }
 
     pub(crate) fn make(&self, path: &str, new: New<'_>, user: u32) -> io::Result<Found> {
-        let ((place, folder), group, umask) = (self.name(path), user, 0);
+        let (place, folder) = self.name(path);
+        let group = user;
+        let umask = 0;
         let make = || folder.make(&place.name, new, Creator { user, group, umask });
         self.volume.make((&place, &folder), make)
     }
@@ -118,7 +120,8 @@ impl Clients {
 
     /// Writes from the start of a file, which stays open.
     pub(crate) fn write(&self, path: &str, body: &[u8]) -> Opened {
-        let (volume, id) = (&self.volume, self.find(path).id);
+        let volume = &self.volume;
+        let id = self.find(path).id;
         let opened = volume.open(id, true, |_| None).unwrap();
         if volume.writable(&opened.active).unwrap().is_none() {
             volume.recall(id).unwrap();
@@ -129,7 +132,8 @@ impl Clients {
     }
 
     pub(crate) fn rename(&self, from: &str, to: &str) {
-        let ((from, source), (to, target)) = (self.name(from), self.name(to));
+        let (from, source) = self.name(from);
+        let (to, target) = self.name(to);
         let flags = RenameFlags::empty();
         self.volume
             .rename((&from, &source), (&to, &target), flags)
@@ -174,7 +178,8 @@ impl Clients {
 
     /// Runs a client in the middle of a transition, unless that holds a lock that it needs.
     pub(crate) fn interfere(&self, fault: Fault) -> bool {
-        let (volume, focus) = (&self.volume, self.expected.lock().focus.clone());
+        let volume = &self.volume;
+        let focus = self.expected.lock().focus.clone();
         let Some(path) = focus.filter(|_| !volume.namespace.is_locked()) else {
             return false;
         };
@@ -188,10 +193,8 @@ impl Clients {
             Fault::Writer => Action::Overwrite,
             _ => ACTIONS[self.world.below(ACTIONS.len())],
         };
-        let (file, writes) = (
-            &self.tree()[&path],
-            [Action::Overwrite, Action::Hold, Action::Rewrite],
-        );
+        let file = &self.tree()[&path];
+        let writes = [Action::Overwrite, Action::Hold, Action::Rewrite];
         let is_moving = active
             .iter()
             .any(|it| it.id.inode == file.stat.inode && it.transition.is_locked());
@@ -214,7 +217,8 @@ impl Clients {
     }
 
     pub(crate) fn act(&self, action: Action, path: &str) {
-        let (expected, tree) = (&mut *self.expected.lock(), self.tree());
+        let expected = &mut *self.expected.lock();
+        let tree = self.tree();
         expected.actions += 1;
         // An object may have replaced the file, and is then lost with it.
         if let Some(body) = tree.get(path).and_then(|file| file.body.clone())
@@ -230,10 +234,8 @@ impl Clients {
             }
             Action::Replace | Action::Ingest => {
                 let new = (action == Action::Ingest).then(|| format!("in/{}", expected.actions));
-                let (key, body) = (
-                    new.unwrap_or(path.to_owned()),
-                    self.content(expected, None, false),
-                );
+                let key = new.unwrap_or(path.to_owned());
+                let body = self.content(expected, None, false);
                 if !expected.ingests.values().any(|other| *other == key) {
                     expected.ingests.insert(body.clone(), key.clone());
                     self.world
@@ -250,7 +252,8 @@ impl Clients {
     }
 
     fn change_content(&self, expected: &mut Expected, action: Action, path: &str) {
-        let (volume, found) = (&self.volume, self.find(path));
+        let volume = &self.volume;
+        let found = self.find(path);
         let len = (action != Action::Rewrite).then_some(found.meta.size as usize);
         let body = self.content(expected, len, found.meta.mode & 0o077 == 0);
         if action == Action::Rewrite {
@@ -272,7 +275,8 @@ impl Clients {
     }
 
     fn change_name(&self, expected: &mut Expected, action: Action, path: &str) {
-        let (number, is_private) = (expected.actions, self.world.below(3) == 0);
+        let number = expected.actions;
+        let is_private = self.world.below(3) == 0;
         let rights = (1000, if is_private { 0o600 } else { 0o644 });
         let new_folder = |name: String| {
             self.make(&name, New::Folder(0o755), 1000).unwrap();
@@ -281,7 +285,7 @@ impl Clients {
         let folders = expected.files.keys().filter_map(|it| it.rsplit_once('/'));
         let folders = BTreeSet::from_iter(folders.map(|it| it.0.to_owned()));
         let folder = self.world.pick(Vec::from_iter(folders));
-        let folder = folder.filter(|_| action != Action::RenameFolder && number % 3 != 0);
+        let folder = folder.filter(|_| action != Action::RenameFolder && !number.is_multiple_of(3));
         let new = || {
             format!(
                 "{}/f{number}",
@@ -290,7 +294,8 @@ impl Clients {
         };
         match (action, path.rsplit_once('/')) {
             (Action::Create, _) => {
-                let (new, body) = (new(), self.content(expected, None, is_private));
+                let new = new();
+                let body = self.content(expected, None, is_private);
                 self.create(&new, rights, &body);
                 expected.files.insert(new, vec![body]);
             }
@@ -307,7 +312,8 @@ impl Clients {
                 let from = above
                     .filter(|_| action == Action::RenameFolder)
                     .map_or(path, |it| it.0);
-                let (new, old) = (new(), std::mem::take(&mut expected.files));
+                let new = new();
+                let old = std::mem::take(&mut expected.files);
                 self.rename(from, &new);
                 let moved = |it: String| match Path::new(&it).starts_with(from) {
                     true => it.replacen(from, &new, 1),

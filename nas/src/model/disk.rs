@@ -28,7 +28,7 @@ pub(crate) struct Node {
     pub(crate) entries: BTreeMap<OsString, u64>,
     /// Its last name.
     place: (u64, OsString),
-    /// What a reader sees, and what has reached the disk.
+    /// The cached data, and the durable data.
     pub(crate) data: Arc<Vec<u8>>,
     stored: Arc<Vec<u8>>,
 }
@@ -134,7 +134,8 @@ impl Image {
         };
         let latest = std::mem::replace(&mut self.nodes, self.journal[index].clone());
         for (inode, node) in &mut self.nodes {
-            let (node, latest) = (Arc::make_mut(node), &latest[inode]);
+            let node = Arc::make_mut(node);
+            let latest = &latest[inode];
             let is_dirty = latest.data != latest.stored && latest.data.len() == node.stored.len();
             let is_kept = crash == Crash::KeepsData || crash == Crash::Mixed && world.below(2) == 0;
             if is_dirty && is_kept {
@@ -212,7 +213,8 @@ impl Disk for MemoryDisk {
 
     fn path_of(&self, folder: &Handle) -> io::Result<PathBuf> {
         self.with(Step::Read, |image| {
-            let (mut inode, mut names) = (number(folder), Vec::new());
+            let mut inode = number(folder);
+            let mut names = Vec::new();
             while inode != TOP {
                 let (above, name) = &image.nodes[&inode].place;
                 names.push(name);
@@ -377,7 +379,8 @@ impl Inode for Open {
 
     fn set_attribute(&self, name: &OsStr, value: Option<&[u8]>) -> io::Result<()> {
         self.change(|node| {
-            let (world, old) = (&self.0.world, node.mark().map(|mark| mark.state));
+            let world = &self.0.world;
+            let old = node.mark().map(|mark| mark.state);
             match value {
                 Some(value) => node.attributes.insert(name.into(), value.into()),
                 None => node.attributes.remove(name),
@@ -475,7 +478,8 @@ impl Inode for Open {
     }
 
     fn make_unnamed(&self, mode: u32, creator: Creator) -> io::Result<Handle> {
-        let (mode, now) = (libc::S_IFREG | mode, self.0.world.now());
+        let mode = libc::S_IFREG | mode;
+        let now = self.0.world.now();
         let inode = self
             .0
             .with(Step::Change, |it| Ok(it.add(mode, creator, now)))?;
@@ -501,7 +505,8 @@ impl Inode for Open {
 
     fn rename(&self, name: &OsStr, to: (&Handle, &OsStr), flags: RenameFlags) -> io::Result<()> {
         self.0.with(Step::Change, |image| {
-            let (inode, target) = (image.entry(self.1, name)?, number(to.0));
+            let inode = image.entry(self.1, name)?;
+            let target = number(to.0);
             let above = |it: &u64| (*it != TOP).then(|| image.nodes[it].place.0);
             if std::iter::successors(Some(target), above).any(|folder| folder == inode) {
                 return Err(Errno::INVAL.into());

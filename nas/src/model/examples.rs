@@ -209,7 +209,8 @@ fn a_recovery_recreates_lost_folders_and_overwrites_nothing() {
     server.upload_due();
     clients.rename("d", "e");
     server.sync().unwrap();
-    let (volume, path) = (&clients.volume, Path::new("d/b"));
+    let volume = &clients.volume;
+    let path = Path::new("d/b");
     let states = volume.history(path, &mut Vec::new()).unwrap();
     let shown = Vec::from_iter(states.iter().map(|it| (it.kind.as_str(), it.size)));
     assert_eq!(shown, [("file", 5), ("file", 6), ("absent", 0)]);
@@ -245,7 +246,8 @@ fn only_a_higher_epoch_fences_and_that_lasts() {
     clients.volume.look_for_successor().unwrap();
     clients.world.objects.lock().epoch -= 1;
     server.restart(Crash::KeepsData);
-    let (clients, id) = (&server.clients, server.clients.find("b").id);
+    let clients = &server.clients;
+    let id = server.clients.find("b").id;
     let refusals = [
         clients.volume.open(id, true, |_| None).err(),
         clients.volume.resize(id, 0, &|| Ok(())).err(),
@@ -289,7 +291,8 @@ fn an_upload_just_after_a_catalog_is_recovered_with_no_more_readers_than_it_had(
         (0o755, "d/e/b", 0o644),
     ] {
         let mut server = Server::start(0);
-        let (clients, is_new) = (server.clients.clone(), path == "d/e/b");
+        let clients = server.clients.clone();
+        let is_new = path == "d/e/b";
         clients.make("d", New::Folder(0o755), 1000).unwrap();
         clients.create("d/b", PUBLIC, b"old");
         server.sync().unwrap();
@@ -305,7 +308,8 @@ fn an_upload_just_after_a_catalog_is_recovered_with_no_more_readers_than_it_had(
             "a listing has only seconds"
         );
         clients.rename("d", "gone");
-        let (path, now_ms) = (Path::new(path), clients.world.now_ms());
+        let path = Path::new(path);
+        let now_ms = clients.world.now_ms();
         let closed = clients
             .volume
             .recover(path, now_ms, path)

@@ -102,7 +102,8 @@ fn strike_every_step(events: &[Event]) -> Result<()> {
 
 /// Random events, of which a third get a fault.
 fn walk(seed: u64) -> Result<()> {
-    let (mut server, mut past) = (Server::start(seed), Vec::new());
+    let mut server = Server::start(seed);
+    let mut past = Vec::new();
     let world = std::sync::Arc::clone(&server.clients.world);
     let own = [
         Upload, Migrate, Recall, Import, Catalog, Sync, Expire, Collect, Recover,

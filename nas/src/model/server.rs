@@ -59,16 +59,15 @@ pub(crate) struct Server {
 
 fn connect(world: &Arc<World>) -> (Config, Cluster) {
     let epoch = world.objects.lock().epoch;
-    let (config, bucket) = (
-        Config { epoch, ..config() },
-        MemoryBucket(Arc::clone(world), epoch),
-    );
+    let config = Config { epoch, ..config() };
+    let bucket = MemoryBucket(Arc::clone(world), epoch);
     let cluster = Cluster::with(&config, Arc::new(bucket), Arc::clone(world) as _);
     (config, cluster)
 }
 
 fn mount(world: &Arc<World>, disk: &Arc<MemoryDisk>) -> Arc<Volume> {
-    let ((config, cluster), disk) = (connect(world), Arc::clone(disk));
+    let (config, cluster) = connect(world);
+    let disk = Arc::clone(disk);
     Arc::new(Volume::new((config, settings()), disk, cluster, sync_channel(0).0).unwrap())
 }
 
@@ -113,17 +112,16 @@ impl Server {
 
     /// Runs an event with a fault after so many steps. Returns whether the fault has struck.
     pub(crate) fn run(&mut self, event: Event, fault: Option<(Fault, usize)>) -> Result<bool> {
-        let (clients, world) = (self.clients.clone(), Arc::clone(&self.clients.world));
+        let clients = self.clients.clone();
+        let world = Arc::clone(&self.clients.world);
         let wanted = match event {
             Event::Upload | Event::Sync => Some(State::Resident),
             Event::Migrate => Some(State::Premigrated),
             Event::Recall => Some(State::Migrated),
             _ => None,
         };
-        let (tree, mut paths) = (
-            clients.tree(),
-            Vec::from_iter(clients.expected.lock().files.keys().cloned()),
-        );
+        let tree = clients.tree();
+        let mut paths = Vec::from_iter(clients.expected.lock().files.keys().cloned());
         let is_wanted = |path: &String| Some(tree[path].state) == wanted;
         if paths.iter().any(is_wanted) {
             paths.retain(is_wanted);
@@ -136,7 +134,8 @@ impl Server {
         // Only the volume's own work is struck.
         let is_own = !matches!(event, Event::Client(_) | Event::Wait(_) | Event::Restart(_));
         world.plan.lock().fault = fault.filter(|_| is_own);
-        let (volume, mut verdict) = (&clients.volume, Ok(()));
+        let volume = &clients.volume;
+        let mut verdict = Ok(());
         match (event, focus.zip(id)) {
             (Event::Client(action), Some((path, _))) => clients.act(action, &path),
             (Event::Client(_), None) => clients.act(Action::Create, ""),
@@ -176,7 +175,8 @@ impl Server {
     }
 
     fn import(&mut self) -> Result<()> {
-        let (clients, volume) = (&self.clients, &self.clients.volume);
+        let clients = &self.clients;
+        let volume = &self.clients.volume;
         let ingests = Vec::from_iter(clients.expected.lock().ingests.keys().cloned());
         self.synced.take_if(|_| !ingests.is_empty());
         let followed = volume.follow(clients.world.below(4) == 0);
@@ -187,7 +187,8 @@ impl Server {
     }
 
     pub(crate) fn sync(&mut self) -> Result<()> {
-        let (clients, volume) = (&self.clients, &self.clients.volume);
+        let clients = &self.clients;
+        let volume = &self.clients.volume;
         let actions = clients.expected.lock().actions;
         volume
             .backing
@@ -202,7 +203,8 @@ impl Server {
     }
 
     fn recover(&mut self) -> Result<()> {
-        let (world, volume) = (&self.clients.world, &self.clients.volume);
+        let world = &self.clients.world;
+        let volume = &self.clients.volume;
         // All catalogs of the last hour are kept.
         self.syncs
             .retain(|(ms, tree)| world.now_ms() < ms + 3_000_000 && tree.len() < 12);
@@ -210,10 +212,8 @@ impl Server {
             return Ok(());
         };
         (self.recoveries, self.synced) = (self.recoveries + 1, None);
-        let (to, is_calm) = (
-            format!("r{}", self.recoveries),
-            world.plan.lock().fault.is_none(),
-        );
+        let to = format!("r{}", self.recoveries);
+        let is_calm = world.plan.lock().fault.is_none();
         let recovered = volume.recover(Path::new(""), at_ms, to.as_ref());
         ensure!(!is_calm || recovered.is_ok(), "{:?}", recovered.err());
         self.syncs = vec![(0, tree), (recovered.is_ok().into(), Contents::new())];
@@ -258,7 +258,8 @@ impl Server {
     }
 
     fn fail_over(&mut self) -> Result<()> {
-        let (old, before) = (self.clients.clone(), self.contents(""));
+        let old = self.clients.clone();
+        let before = self.contents("");
         let is_synced = self.synced.take() == Some(old.expected.lock().actions);
         let restored = self.restore()?;
         let tree = read_tree(&old.world, &self.clients.disk);

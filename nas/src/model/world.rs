@@ -22,7 +22,7 @@ pub(crate) enum Step {
     Request,
 }
 
-/// What is left of the unsynced changes when a server ends.
+/// The unsynced changes that survive the end of a server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Crash {
     /// All: only the process has ended.

@@ -21,7 +21,7 @@ use crate::names;
 use crate::rights::{self, Digest, Rights};
 use crate::upload::meta;
 
-/// What a built tree lacks, by path.
+/// The defects of a built tree, by path.
 #[derive(Default)]
 pub(crate) struct Shortfalls {
     pub(crate) never_uploaded: Vec<PathBuf>,
@@ -31,7 +31,7 @@ pub(crate) struct Shortfalls {
     pub(crate) warnings: Vec<String>,
 }
 
-/// What is amiss under a name.
+/// The defects of one name.
 #[derive(Default, PartialEq)]
 struct Flaw {
     is_missing: bool,
@@ -188,7 +188,8 @@ impl<'a> Builder<'a> {
         };
         let file = meta::file_name(self.epoch, inode.id);
         if let Some(upload) = self.later.newest.get(&file) {
-            let (object, old) = (&upload.object, inode.mark.as_ref());
+            let object = &upload.object;
+            let old = inode.mark.as_ref();
             if old.is_none_or(|old| !old.object.is(&object.key, &object.tag())) {
                 (inode.mark, inode.attributes.mtime) = (Some(upload.mark()), upload.mtime);
                 (rights, flaw.above) = (Some(upload.rights), upload.above);
@@ -242,7 +243,8 @@ impl<'a> Builder<'a> {
 
     /// Opens the folder of a path. The folders that it must create are closed to others.
     fn make_parent(&mut self, path: &Path, user: u32) -> Option<Found> {
-        let (backing, unknown) = (self.backing, &mut self.unknown);
+        let backing = self.backing;
+        let unknown = &mut self.unknown;
         let made = backing.make_folders(path.parent()?, &mut |above, name| {
             above.file.make(name, New::Folder(0o700), Creator::ROOT)?;
             unknown.insert(backing.child(&above.file, name)?.id, BTreeSet::new());
@@ -307,7 +309,8 @@ impl<'a> Builder<'a> {
         let backing = self.backing;
         for (id, (place, attributes)) in std::mem::take(&mut self.folders) {
             if let Some(attributes) = attributes {
-                let (folder, is_root) = (backing.find(id)?.file, id == backing.root.id);
+                let folder = backing.find(id)?.file;
+                let is_root = id == backing.root.id;
                 let place = place.unwrap_or_else(|| Place::new(id, ""));
                 self.give(backing.holder(id, &folder), &attributes, &place)?;
                 folder.set_times(None, Some(attributes.mtime))?;
@@ -327,9 +330,11 @@ impl<'a> Builder<'a> {
 
     /// Closes what lies in folders with other rights than at its upload, and lists all flaws.
     fn shortfalls(mut self) -> Result<Shortfalls> {
-        let (backing, mut found) = (self.backing, Shortfalls::default());
+        let backing = self.backing;
+        let mut found = Shortfalls::default();
         for (id, owners) in &self.unknown {
-            let (folder, is_shared) = (backing.find(*id)?.file, owners.len() > 1);
+            let folder = backing.find(*id)?.file;
+            let is_shared = owners.len() > 1;
             folder.set_owner(owners.first().copied().filter(|_| !is_shared), None)?;
             rights::close(&folder)?;
             found.closed.push(backing.path_of(*id).unwrap_or_default());

@@ -94,7 +94,8 @@ fn describe(object: Object, modified_ms: u64, found: &HeaderMap) -> Option<Uploa
     let bytes = |name| hex::decode(header(found, name)?).ok();
     let (seconds, nanos) = header(found, meta::MTIME)?.split_once('.')?;
     let nanos = nanos.parse().ok().filter(|nanos| *nanos < 1_000_000_000)?;
-    let (hash, spelt) = (bytes(meta::HASH)?.try_into().ok(), bytes(meta::PATH));
+    let hash = bytes(meta::HASH)?.try_into().ok();
+    let spelt = bytes(meta::PATH);
     let sent_ms = header(found, meta::TIME).and_then(|text| text.parse().ok());
     Some(Upload {
         file: header(found, meta::FILE)?.to_owned(),

@@ -48,7 +48,8 @@ pub fn restore(folder: &Folder, cluster: &Cluster) -> Result<Restored> {
 }
 
 pub(crate) fn restore_into(disk: Arc<dyn Disk>, cluster: &Cluster) -> Result<Restored> {
-    let (backing, ledger) = (Backing::new(Arc::clone(&disk))?, Ledger::new(disk));
+    let backing = Backing::new(Arc::clone(&disk))?;
+    let ledger = Ledger::new(disk);
     backing.empty(&backing.root)?;
     backing.empty(&backing.staging)?;
     backing.disk.remove_ledger()?;
@@ -99,7 +100,8 @@ impl Cluster {
         since_epoch: u32,
         warnings: &mut Vec<String>,
     ) -> Result<Option<Catalog>> {
-        let (first, all) = (format!("{since_epoch:010}"), self.catalogs()?.into_iter());
+        let first = format!("{since_epoch:010}");
+        let all = self.catalogs()?.into_iter();
         for listed in all.rev().filter(|it| it.is_complete() && it.name >= first) {
             let name = listed.name.clone();
             let opened = self.open_catalog(listed);

@@ -93,7 +93,8 @@ impl Volume {
             self.pending.remove(id);
             return Ok(());
         };
-        let (meta, old) = (file.stat()?, Mark::read(&file)?);
+        let meta = file.stat()?;
+        let old = Mark::read(&file)?;
         if state_of(old.as_ref(), &meta) != State::Resident || meta.links == 0 {
             self.pending.remove(id);
             return Ok(());
@@ -103,7 +104,8 @@ impl Volume {
             self.importer.has_listed(),
             "the bucket has not been listed yet; try again"
         );
-        let (unprotected, begun_ms) = (Unprotected::read(&file)?, self.clock.now_ms());
+        let unprotected = Unprotected::read(&file)?;
+        let begun_ms = self.clock.now_ms();
         let mut source = Source {
             was_open: open.writers > 0 || file.has_writer()?,
             changes: open.changes,
@@ -113,7 +115,8 @@ impl Volume {
             meta,
         };
         drop(open);
-        let (name, old) = (self.name(id, place), old.map(|old| old.object));
+        let name = self.name(id, place);
+        let old = old.map(|old| old.object);
         if name.is_none() && !self.may_exist(id) {
             self.pending.remove(id);
             return Ok(());
@@ -160,7 +163,9 @@ impl Volume {
     }
 
     fn mark_uploaded(&self, source: &Source<'_>, object: Object, begun_ms: u64) -> Result<Mark> {
-        let (id, file, mut open) = (source.active.id, &source.file, source.active.state.lock());
+        let id = source.active.id;
+        let file = &source.file;
+        let mut open = source.active.state.lock();
         let is_current = open.changes == source.changes && !source.was_open;
         let is_current = is_current || Bug::IgnoresWriter.is_injected();
         let mark = Mark {

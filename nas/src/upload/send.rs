@@ -27,7 +27,7 @@ const PARTS_AT_ONCE: usize = 4;
 const MEMORY_MIB: u64 = 160;
 static MEMORY: Semaphore = Semaphore::const_new(MEMORY_MIB as usize);
 
-/// What an upload says about its file.
+/// The facts about a file that go into the metadata of its upload.
 pub(super) struct Description<'a> {
     /// Its present name and path, if they are known.
     pub(super) name: Option<&'a (Place, PathBuf)>,
@@ -43,7 +43,9 @@ impl Volume {
         (source, scan): (&Source<'_>, &Scan),
         about: &Description<'_>,
     ) -> Result<(String, HeaderMap)> {
-        let (id, stat, rights) = (source.active.id, &source.meta, about.rights);
+        let id = source.active.id;
+        let stat = &source.meta;
+        let rights = about.rights;
         let name = meta::file_name(self.config.epoch, id);
         let path = about.name.map(|(_, path)| path.as_path());
         let key = path.and_then(names::key_of).map(str::to_owned);
@@ -60,7 +62,8 @@ impl Volume {
             let holders = self.holders(&old.key, &old.tag())?;
             replaced.take_if(|_| holders.iter().any(|(other, _)| other.id != id));
         }
-        let (Time(seconds, nanos), is_sparse) = (stat.mtime, stat.allocated < stat.size);
+        let Time(seconds, nanos) = stat.mtime;
+        let is_sparse = stat.allocated < stat.size;
         let fields = [
             (meta::ORIGIN, Some(meta::origin(self.config.id, &key))),
             (meta::FILE, Some(name)),
@@ -94,7 +97,8 @@ impl Volume {
         about: &Description<'_>,
     ) -> Result<Object> {
         let (key, fields) = self.describe((source, scan), about)?;
-        let (id, size) = (source.active.id, source.meta.size);
+        let id = source.active.id;
+        let size = source.meta.size;
         // A failed attempt may still commit, so each has an intent, and only the last one's ends.
         let (response, etag, intent) = self
             .cluster
@@ -124,7 +128,8 @@ impl Volume {
         key: &str,
         fields: &HeaderMap,
     ) -> Result<(HeaderMap, String, String)> {
-        let (bucket, size) = (&self.cluster.bucket, source.meta.size);
+        let bucket = &self.cluster.bucket;
+        let size = source.meta.size;
         let mut intent = Intent {
             file: source.active.id,
             begun_ms: self.clock.now_ms(),
@@ -151,7 +156,8 @@ impl Volume {
     }
 
     fn send_parts(&self, source: &Source<'_>, key: &str, upload: &str) -> Result<Vec<String>> {
-        let (bucket, size) = (&self.cluster.bucket, source.meta.size);
+        let bucket = &self.cluster.bucket;
+        let size = source.meta.size;
         let part = size.div_ceil(PARTS_MAX).next_multiple_of(PART_MIN);
         let etags = Mutex::new(vec![String::new(); size.div_ceil(part) as usize]);
         let workers = PARTS_AT_ONCE.min(bucket.workers());

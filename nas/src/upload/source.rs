@@ -36,7 +36,7 @@ fn read_all(
     Ok(())
 }
 
-/// What a pass over a content has found.
+/// The result of reading a whole content.
 pub(crate) struct Scan {
     pub(crate) hash: [u8; 32],
     /// The bytes of the blocks that are not all zeros.
@@ -45,7 +45,8 @@ pub(crate) struct Scan {
 
 /// Reads a file's first bytes. It fails as soon as `check` does.
 pub(crate) fn scan(file: &Handle, size: u64, check: &dyn Fn() -> Result<()>) -> Result<Scan> {
-    let (mut digest, mut blocks) = (Sha256::new(), 0);
+    let mut digest = Sha256::new();
+    let mut blocks = 0;
     read_all((file, size), check, &mut |bytes, _| {
         digest.update(bytes);
         blocks += bytes

@@ -140,14 +140,16 @@ impl S3Client {
                 None => request.query("start-after", start.as_deref()),
             };
             let (_, root) = request.xml(&["ListBucketResult"]).await?;
-            let (root, prefix) = (&root, self.prefix.as_str());
+            let root = &root;
+            let prefix = self.prefix.as_str();
             let listing = Listing { root, prefix };
             let entries = listing.entries()?;
             if !listing.is_truncated()? {
                 return page(entries, after, None);
             }
             if let Some(last) = entries.last() {
-                let (key, version) = (last.key.clone(), None);
+                let key = last.key.clone();
+                let version = None;
                 return page(entries, after, Some(Cursor { key, version }));
             }
             let next = root.get("NextContinuationToken");
@@ -166,7 +168,8 @@ impl S3Client {
 
     /// Lists the versions and delete markers of one key, newest first.
     pub async fn versions_of(&self, key: &str) -> Result<Vec<Entry>, RemoteError> {
-        let (mut entries, mut after) = (Vec::new(), None);
+        let mut entries = Vec::new();
+        let mut after = None;
         loop {
             let page = self.versions_below(key, after.as_ref()).await?;
             entries.extend(page.entries.into_iter().filter(|entry| entry.key == key));
@@ -190,7 +193,8 @@ impl S3Client {
         let request = request.query("version-id-marker", version);
         let names = ["ListVersionsResult", "ListObjectVersionsResult"];
         let (_, root) = request.xml(&names).await?;
-        let (root, prefix) = (&root, self.prefix.as_str());
+        let root = &root;
+        let prefix = self.prefix.as_str();
         let listing = Listing { root, prefix };
         let mut next = None;
         if listing.is_truncated()? {
@@ -315,7 +319,8 @@ impl S3Client {
         }
         let mut body = String::from("<Tagging><TagSet>");
         for (key, value) in tags {
-            let (key, value) = (escape(key), escape(value));
+            let key = escape(key);
+            let value = escape(value);
             body.push_str(&format!(
                 "<Tag><Key>{key}</Key><Value>{value}</Value></Tag>"
             ));

@@ -67,7 +67,8 @@ impl AdminApi for VolumeAdmin {
 pub(super) fn routes(config: &Config, deadline: Duration) -> Result<Arc<Routes>> {
     let own = config.clone();
     let open = move |url: &str| {
-        let (user, password) = (own.access_key.clone(), own.secret_key.clone());
+        let user = own.access_key.clone();
+        let password = own.secret_key.clone();
         let signer = Signer::new(&RootCredentials { user, password });
         // The URL is complete, so no embedded cluster is consulted.
         let nowhere = Layout::new(Path::new("/dev/null"));

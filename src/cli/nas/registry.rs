@@ -48,7 +48,8 @@ pub(super) async fn forget(
 ) -> Result<()> {
     let client = client(admin)?;
     let mut volumes: Vec<NasVolume> = client.get(&format!("buckets/{bucket}/nas")).await?;
-    let (s3, opts_in) = (None, false);
+    let s3 = None;
+    let opts_in = false;
     let setup = Setup {
         client: &client,
         bucket,

@@ -74,11 +74,9 @@ pub(super) async fn run(args: &VolumeArgs) -> Result<()> {
             let time = UNIX_EPOCH + Duration::from_millis(ms);
             format!("the catalog of {}", humantime::format_rfc3339_seconds(time))
         });
-        let (files, size, later) = (
-            restored.files,
-            ByteSize::bytes(restored.bytes),
-            restored.later_uploads,
-        );
+        let files = restored.files;
+        let size = ByteSize::bytes(restored.bytes);
+        let later = restored.later_uploads;
         let mut text =
             format!("Restored {files} files ({size}) from {source} and {later} later uploads.\n");
         for (label, lines) in [

@@ -228,13 +228,15 @@ impl Setup<'_> {
     /// Fails if the server of the attached volume is connected, or may be. One that has died needs
     /// no consent, so this watches for a further request of it.
     pub(super) async fn check_consent(&self) -> Result<()> {
-        let (bucket, began) = (self.bucket, Instant::now());
+        let bucket = self.bucket;
+        let began = Instant::now();
         let doubt = loop {
             if self.force || self.volumes().await?.iter().all(|one| !one.attached) {
                 return Ok(());
             }
             let path = format!("buckets/{bucket}/nas/server");
-            let (asked, server) = (began.elapsed(), self.client.get::<NasServer>(&path).await);
+            let asked = began.elapsed();
+            let server = self.client.get::<NasServer>(&path).await;
             let NasServer { contact, silent } = match server {
                 Ok(server) => server,
                 Err(error) => break format!("may be connected ({error:#})"),
@@ -332,14 +334,12 @@ pub(super) async fn run_init(args: &VolumeArgs, read_only: bool) -> Result<()> {
         "read_only": config.read_only, "backing": args.backing.to_string_lossy(),
     });
     print(&args.admin, &summary, || {
-        let (folder, mode) = (
-            quote(&args.backing),
-            if config.read_only {
-                "a read-only"
-            } else {
-                "the"
-            },
-        );
+        let folder = quote(&args.backing);
+        let mode = if config.read_only {
+            "a read-only"
+        } else {
+            "the"
+        };
         format!(
             "{folder} is {mode} volume of bucket {}. Use it only through its mount:\n{}",
             config.bucket,

@@ -215,7 +215,8 @@ async fn identify(
 ) -> Result<(String, Key)> {
     let (bucket, s3) = (args.bucket.as_str(), args.s3.as_deref());
     if args.nas {
-        let (force, opts_in) = (false, false);
+        let force = false;
+        let opts_in = false;
         let setup = Setup {
             client,
             bucket,

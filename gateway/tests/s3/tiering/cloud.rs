@@ -117,10 +117,8 @@ impl Cloud {
     }
 
     pub(super) async fn submit(&self, action: MoveAction) -> JobId {
-        let (cluster, spec) = (
-            &self.fixture.cluster,
-            self.fixture.spec(action, CLOUD, Options::default()),
-        );
+        let cluster = &self.fixture.cluster;
+        let spec = self.fixture.spec(action, CLOUD, Options::default());
         let id = jobs::submit(&*cluster.metadata, &Env::real(), spec).await;
         cluster.run_jobs();
         id.unwrap()

@@ -81,7 +81,7 @@ struct Query {
     epoch: u32,
 }
 
-/// What one process knows.
+/// One process's part of a response.
 #[derive(Serialize, Deserialize)]
 struct Part {
     ports: NasPorts,
