@@ -307,6 +307,8 @@ fn attend(volume: &Volume, is_silent: &AtomicBool) -> Result<()> {
 /// Learns the cluster's addresses, and stores them for a start without the configured ones.
 fn discover(volume: &Volume, routes: &Routes, folder: &Folder) -> Result<()> {
     let mut known = folder.addresses();
+    // A cluster that has just started does not know all its processes yet.
+    let mut pause = Duration::from_secs(1);
     while volume.config.discovery != Discovery::Off && !volume.is_fenced() {
         if let Ok(newer) = volume.cluster.addresses().map(|it| known.updated(it))
             && newer != known
@@ -316,7 +318,8 @@ fn discover(volume: &Volume, routes: &Routes, folder: &Folder) -> Result<()> {
                 known = newer;
             }
         }
-        thread::sleep(DISCOVERY_INTERVAL);
+        thread::sleep(pause);
+        pause = (2 * pause).min(DISCOVERY_INTERVAL);
     }
     Ok(())
 }
