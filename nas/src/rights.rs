@@ -77,7 +77,7 @@ pub(crate) fn close(file: &Handle) -> io::Result<()> {
 }
 
 impl Backing {
-    /// Covers the rights of a folder and of all above it. The second of `swap` stands for the first.
+    /// Covers the rights of a folder and of all above it. The second of `swap` replaces the first.
     pub(crate) fn rights_from(
         &self,
         folder: FileId,
