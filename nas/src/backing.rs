@@ -10,7 +10,7 @@ use rustix::fs::OFlags;
 use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
 
-use crate::disk::{Disk, FileId, Handle, Stat};
+use crate::filesystem::{FileId, FileSystem, Handle, Stat};
 use crate::mark::{self, Time};
 
 /// The volume's own folder in the backing folder. The mount hides it.
@@ -62,7 +62,7 @@ impl Found {
 }
 
 pub(crate) struct Backing {
-    pub(crate) disk: Arc<dyn Disk>,
+    pub(crate) filesystem: Arc<dyn FileSystem>,
     pub(crate) root: Found,
     pub(crate) state: Handle,
     visible_root: Handle,
@@ -70,21 +70,21 @@ pub(crate) struct Backing {
 }
 
 impl Backing {
-    pub(crate) fn new(disk: Arc<dyn Disk>) -> io::Result<Self> {
+    pub(crate) fn new(filesystem: Arc<dyn FileSystem>) -> io::Result<Self> {
         let open = |above: &Handle, name: &str| above.child(name.as_ref())?.reopen(OFlags::RDONLY);
-        let root = Found::of(disk.root())?;
+        let root = Found::of(filesystem.root())?;
         let state = open(&root.file, STATE)?;
         Ok(Self {
             visible_root: open(&state, ROOT)?,
             staging: Found::of(open(&state, STAGING)?)?,
-            disk,
+            filesystem,
             root,
             state,
         })
     }
 
     pub(crate) fn open(&self, id: FileId, flags: OFlags) -> io::Result<Handle> {
-        self.disk.open(id, flags)
+        self.filesystem.open(id, flags)
     }
 
     pub(crate) fn find(&self, id: FileId) -> io::Result<Found> {
@@ -95,7 +95,7 @@ impl Backing {
 
     /// Finds an inode by its number alone. A folder must be in the tree.
     pub(crate) fn find_number(&self, inode: u64) -> io::Result<Found> {
-        let found = Found::of(self.disk.open_number(inode)?)?;
+        let found = Found::of(self.filesystem.open_number(inode)?)?;
         let mut above = found.meta.is_dir().then_some(found.id);
         while let Some(folder) = above.filter(|folder| *folder != self.root.id) {
             above = Some(self.parent(folder)?.id);
@@ -147,7 +147,7 @@ impl Backing {
 
     /// The path of a folder below the root. Fails beyond `PATH_MAX`.
     pub(crate) fn path_of(&self, folder: FileId) -> io::Result<PathBuf> {
-        self.disk.path_of(&self.open(folder, OFlags::PATH)?)
+        self.filesystem.path_of(&self.open(folder, OFlags::PATH)?)
     }
 
     /// The inode that holds the owner, mode and extended attributes that the mount shows.

@@ -12,8 +12,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::backing::{Attributes, Backing, Found, ROOT, STAGING, STATE};
 use crate::cluster::addresses::Addresses;
-use crate::disk::linux::{self, Linux};
-use crate::disk::unless_gone;
+use crate::filesystem::linux::{self, Linux};
+use crate::filesystem::unless_gone;
 
 const DESCRIPTION: &str = "volume.json";
 const ADDRESSES: &str = "addresses.json";

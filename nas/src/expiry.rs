@@ -13,7 +13,7 @@ use http::HeaderMap;
 use crate::backing::Found;
 use crate::bug::Bug;
 use crate::cluster::headers;
-use crate::disk::{FileId, unless_gone};
+use crate::filesystem::{FileId, unless_gone};
 use crate::ledger::{CONDEMNED, Known, Row};
 use crate::mark::{Mark, Object, version_of};
 use crate::volume::Volume;

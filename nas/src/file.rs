@@ -11,7 +11,7 @@ use rustix::fs::OFlags;
 use rustix::io::Errno;
 
 use crate::bug::Bug;
-use crate::disk::{FileId, Handle};
+use crate::filesystem::{FileId, Handle};
 use crate::heirs::Unprotected;
 use crate::mark::{Mark, State};
 use crate::stream::Stream;

@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use crate::backing::{Found, Place};
-use crate::disk::Handle;
+use crate::filesystem::Handle;
 use crate::mark::{Mark, State, state_of};
 use crate::rights::Rights;
 use crate::upload::meta;

@@ -15,7 +15,7 @@ use sha2::{Digest as _, Sha256};
 use crate::backing::{Attributes, CAPABILITIES, Found, Place};
 use crate::bug::Bug;
 use crate::cluster::header;
-use crate::disk::{FileId, unless_gone};
+use crate::filesystem::{FileId, unless_gone};
 use crate::ledger::{Intent, Known, Row};
 use crate::mark::{Mark, Object, State, Time, state_of, version_of};
 use crate::names;

@@ -12,7 +12,7 @@ use redb::{
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::disk::{Disk, FileId};
+use crate::filesystem::{FileId, FileSystem};
 use crate::mark::Object;
 
 type Pair = (&'static str, &'static str);
@@ -231,15 +231,18 @@ impl Edit<'_> {
 }
 
 pub(crate) struct Ledger {
-    disk: Arc<dyn Disk>,
+    filesystem: Arc<dyn FileSystem>,
     /// Closed after a failure, such as a full disk, and opened again by the next call.
     database: Mutex<Option<Arc<Database>>>,
 }
 
 impl Ledger {
-    pub(crate) fn new(disk: Arc<dyn Disk>) -> Self {
+    pub(crate) fn new(filesystem: Arc<dyn FileSystem>) -> Self {
         let database = Mutex::default();
-        Self { disk, database }
+        Self {
+            filesystem,
+            database,
+        }
     }
 
     fn with<T>(&self, work: impl FnOnce(&Database) -> Result<T>) -> Result<T> {
@@ -249,13 +252,13 @@ impl Ledger {
                 return Ok(Arc::clone(database));
             }
             let create = || {
-                self.disk
+                self.filesystem
                     .open_ledger(Database::builder().set_cache_size(CACHE))
             };
             let database = match create() {
                 Err(error) if is_corrupt(&error) => {
                     tracing::warn!(%error, "the ledger is corrupt; rebuilding it");
-                    self.disk.remove_ledger()?;
+                    self.filesystem.remove_ledger()?;
                     create()?
                 }
                 other => other?,
@@ -440,7 +443,7 @@ mod tests {
 
     #[test]
     fn a_version_keeps_all_its_files_and_takes_none_once_it_is_condemned() {
-        let ledger = Ledger::new(World::new(0).disk());
+        let ledger = Ledger::new(World::new(0).filesystem());
         let object = object("a", "7");
         let [one, two, gone] = [1, 2, 3].map(|inode| FileId {
             inode,
@@ -468,7 +471,7 @@ mod tests {
 
     #[test]
     fn rows_are_found_by_key_and_in_order_after_a_reopening() {
-        let ledger = Ledger::new(World::new(0).disk());
+        let ledger = Ledger::new(World::new(0).filesystem());
         let file = FileId {
             inode: 300,
             generation: 2,

@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use serde::{Deserialize, Serialize};
 
-use crate::disk::{Handle, Stat};
+use crate::filesystem::{Handle, Stat};
 
 /// The attribute of a [`Mark`]. The mount hides every name that begins so.
 pub(crate) const NAME: &str = "trusted.enfilade";

@@ -8,7 +8,7 @@ use rustix::fs::RenameFlags;
 use rustix::io::Errno;
 
 use crate::backing::{Found, Place};
-use crate::disk::{Handle, unless_gone};
+use crate::filesystem::{Handle, unless_gone};
 use crate::heirs::{Legacy, Unprotected};
 use crate::volume::Volume;
 

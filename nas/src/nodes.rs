@@ -7,7 +7,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 use crate::backing::{Found, Place};
-use crate::disk::{FileId, Handle};
+use crate::filesystem::{FileId, Handle};
 
 #[derive(Default)]
 struct Node {

@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 
 use crate::backing::Place;
 use crate::clock::Clock;
-use crate::disk::FileId;
+use crate::filesystem::FileId;
 
 const RETRY_MIN: Duration = Duration::from_secs(2);
 const RETRY_MAX: Duration = Duration::from_secs(600);

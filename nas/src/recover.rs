@@ -13,7 +13,7 @@ use rustix::fs::{FileType, OFlags, RenameFlags};
 
 use crate::backing::{Attributes, Found, Place};
 use crate::catalog::{Inode, Record, Tree};
-use crate::disk::{Creator, FileId, New, unless_gone};
+use crate::filesystem::{Creator, FileId, New, unless_gone};
 use crate::history::Source;
 use crate::ledger::BATCH;
 use crate::mark::{Mark, Object, PIN};

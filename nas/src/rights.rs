@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
 use crate::backing::{ACCESS_ACL, Backing, CAPABILITIES, DEFAULT_ACL};
-use crate::disk::{FileId, Handle};
+use crate::filesystem::{FileId, Handle};
 
 /// The attributes that grant or deny access. Samba keeps a Windows ACL in the second.
 const ACLS: [&str; 2] = [ACCESS_ACL, "security.NTACL"];

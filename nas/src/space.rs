@@ -11,7 +11,7 @@ use rustix::io::Errno;
 
 use crate::backing::Place;
 use crate::cluster::NoBackup;
-use crate::disk::{FileId, Handle, Stat};
+use crate::filesystem::{FileId, Handle, Stat};
 use crate::mark::Time;
 use crate::migrate::STUB_BYTES;
 use crate::upload::Busy;
@@ -104,7 +104,7 @@ impl Drop for Reservation<'_> {
 impl Volume {
     /// The bytes by which the fill, with `more` and all reservations, exceeds a watermark.
     pub(crate) fn excess(&self, percent: u8, more: u64) -> u64 {
-        self.backing.disk.capacity().map_or(0, |capacity| {
+        self.backing.filesystem.capacity().map_or(0, |capacity| {
             let used = capacity.total - capacity.available + self.space.reserved.load(SeqCst);
             (used + more).saturating_sub(capacity.total / 100 * u64::from(percent))
         })
@@ -135,7 +135,7 @@ impl Volume {
     /// Waits until `bytes` fit. Fails with `ENOSPC` instead of filling the file system.
     pub(crate) fn reserve(&self, bytes: u64) -> io::Result<Reservation<'_>> {
         let space = &self.space;
-        if bytes > self.backing.disk.capacity()?.total {
+        if bytes > self.backing.filesystem.capacity()?.total {
             return Err(Errno::NOSPC.into());
         }
         space.reserved.fetch_add(bytes, SeqCst);
@@ -148,7 +148,7 @@ impl Volume {
         while !fits() && space.may_improve() && self.clock.elapsed() < deadline {
             self.clock.sleep(POLL);
         }
-        match self.backing.disk.capacity()?.available > bytes {
+        match self.backing.filesystem.capacity()?.available > bytes {
             true => Ok(reservation),
             false => Err(Errno::NOSPC.into()),
         }
@@ -198,12 +198,12 @@ impl Volume {
 
     /// Creates the ballast, or deletes it.
     pub(crate) fn keep_ballast(&self, is_wanted: bool) {
-        let disk = &self.backing.disk;
-        let len = disk
+        let filesystem = &self.backing.filesystem;
+        let len = filesystem
             .capacity()
             .map_or(0, |it| (it.total / 50).min(BALLAST_MAX));
         if !is_wanted || self.excess(self.settings.high, len) == 0 {
-            let _ = disk.set_ballast(is_wanted.then_some(len));
+            let _ = filesystem.set_ballast(is_wanted.then_some(len));
         }
     }
 

@@ -7,7 +7,7 @@ use std::path::Path;
 use rustix::io::Errno;
 
 use crate::backing::{Backing, Found};
-use crate::disk::{Creator, New, unless_gone};
+use crate::filesystem::{Creator, New, unless_gone};
 use crate::mark::{Mark, Object, State, Time};
 
 impl Backing {

@@ -14,8 +14,8 @@ use crate::backing::{Backing, Place};
 use crate::clock::Clock;
 use crate::cluster::Cluster;
 use crate::config::{Config, Settings};
-use crate::disk::{Disk, FileId};
 use crate::file::Files;
+use crate::filesystem::{FileId, FileSystem};
 use crate::heirs::Vacancies;
 use crate::import::Importer;
 use crate::ledger::Ledger;
@@ -77,16 +77,16 @@ pub(crate) struct Volume {
 impl Volume {
     pub(crate) fn new(
         (config, settings): (Config, Settings),
-        disk: Arc<dyn Disk>,
+        filesystem: Arc<dyn FileSystem>,
         cluster: Cluster,
         recalls: SyncSender<FileId>,
     ) -> Result<Self> {
-        let backing = Backing::new(disk)?;
+        let backing = Backing::new(filesystem)?;
         let clock = Arc::clone(&cluster.clock);
         let successor = backing.state.attribute(SUCCESSOR.as_ref())?;
         let successor = successor.and_then(|text| String::from_utf8(text).ok()?.parse().ok());
         Ok(Self {
-            ledger: Ledger::new(Arc::clone(&backing.disk)),
+            ledger: Ledger::new(Arc::clone(&backing.filesystem)),
             pending: Pending::new(Arc::clone(&clock), settings.idle, settings.max_delay),
             metrics: Metrics::new(&config.bucket)?,
             is_fenced: AtomicBool::new(successor > Some(config.epoch)),

@@ -8,7 +8,7 @@ use anyhow::{Context as _, Result};
 use rustix::fs::OFlags;
 
 use crate::backing::{Backing, Found, Place};
-use crate::disk::{FileId, Handle, is_gone, unless_gone};
+use crate::filesystem::{FileId, Handle, is_gone, unless_gone};
 use crate::mark::PIN;
 
 /// An entry of a tree.

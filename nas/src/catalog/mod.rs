@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) use self::read::{Catalog, Manifests, Tree};
 use crate::backing::Attributes;
-use crate::disk::FileId;
+use crate::filesystem::FileId;
 use crate::mark::Mark;
 
 pub(crate) const PREFIX: &str = ".enfilade/catalog/";

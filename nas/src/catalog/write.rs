@@ -11,7 +11,7 @@ use sha2::{Digest as _, Sha256};
 use super::{Block, INDEX, Inode, MANIFEST, Manifest, PREFIX, ROOT_RECORD, Record, chunk_name};
 use crate::backing::{Attributes, Found, Place};
 use crate::config::FORMAT;
-use crate::disk::{FileId, unless_gone};
+use crate::filesystem::{FileId, unless_gone};
 use crate::heirs::{self, Unprotected};
 use crate::mark::{Mark, State, state_of};
 use crate::volume::Volume;

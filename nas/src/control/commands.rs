@@ -12,7 +12,7 @@ use super::tree::Target;
 use super::{Command, Event, Health, Request, Session};
 use crate::backing::Place;
 use crate::cluster::NoBackup;
-use crate::disk::FileId;
+use crate::filesystem::FileId;
 use crate::mark::{Mark, Object, State, state_of};
 use crate::volume::{FENCED, Volume};
 use crate::walk::Visit;
@@ -39,7 +39,7 @@ impl Volume {
             .filter(|_| !self.config.read_only);
         let catalog_fault = names.fault.clone();
         drop(names);
-        let capacity = self.backing.disk.capacity()?;
+        let capacity = self.backing.filesystem.capacity()?;
         let (failing_files, upload_fault) = self.pending.faults();
         Ok(Health {
             bucket: self.config.bucket.clone(),

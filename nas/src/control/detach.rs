@@ -47,7 +47,7 @@ impl Session<'_> {
             }
             Ok(())
         })?;
-        let available = backing.disk.capacity()?.available;
+        let available = backing.filesystem.capacity()?.available;
         ensure!(
             needed == 0 || needed < available,
             "cannot detach: the stubs need {} MiB, and {} MiB are free. Grow the file system, or \
@@ -93,7 +93,7 @@ impl Session<'_> {
         let mut visible = Attributes::read(backing.holder(root.id, &root.file))?;
         visible.take(mark::PIN);
         visible.mtime = root.file.stat()?.mtime;
-        backing.disk.sync()?;
+        backing.filesystem.sync()?;
         // The workers find nothing under the old name, so they cannot create files there again.
         let state = paths.backing.join(STATE);
         let config = &volume.config;

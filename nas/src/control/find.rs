@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use super::tree::Target;
 use super::{Event, Session};
-use crate::disk::FileId;
+use crate::filesystem::FileId;
 
 /// The matches that wait together for one walk.
 const MOVED_MAX: usize = 100_000;

@@ -24,7 +24,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::backing::STATE;
 use crate::daemon::Stopper;
-use crate::disk::{linux, unless_gone};
+use crate::filesystem::{linux, unless_gone};
 use crate::fuse::BACKING_ATTRIBUTE;
 use crate::history::PathState;
 use crate::volume::Volume;

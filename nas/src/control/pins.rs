@@ -7,7 +7,7 @@ use rustix::fs::OFlags;
 
 use super::Session;
 use super::tree::Target;
-use crate::disk::FileId;
+use crate::filesystem::FileId;
 use crate::mark::{Mark, PIN};
 use crate::space::Candidate;
 use crate::walk::{Visit, has_pin};

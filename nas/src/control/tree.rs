@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 
 use super::{Count, Event, Session};
 use crate::backing::Place;
-use crate::disk::FileId;
+use crate::filesystem::FileId;
 use crate::parallel;
 use crate::upload::Busy;
 use crate::walk::Visit;

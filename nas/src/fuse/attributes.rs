@@ -10,7 +10,7 @@ use rustix::fs::XattrFlags;
 use rustix::io::Errno;
 
 use super::Mount;
-use crate::disk::{FileId, Handle, Stat, linux};
+use crate::filesystem::{FileId, Handle, Stat, linux};
 use crate::mark::{self, Mark, State, Time};
 
 /// Any path of a mount has this attribute. It gives root the path of the backing folder.

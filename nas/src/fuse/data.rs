@@ -18,8 +18,8 @@ use rustix::io::Errno;
 
 use super::{Mount, respond};
 use crate::backing::Place;
-use crate::disk::{FileId, Handle, linux};
 use crate::file::Opened;
+use crate::filesystem::{FileId, Handle, linux};
 use crate::mark::Mark;
 use crate::stream::Stream;
 use crate::volume::Volume;

@@ -30,8 +30,8 @@ use self::attributes::Change;
 pub(crate) use self::attributes::{BACKING_ATTRIBUTE, with_offline_flag};
 use self::tree::Entry;
 use crate::cluster::routes::Routes;
-use crate::disk::{Creator, FileId, Handle, New, linux};
 use crate::file::Opened;
+use crate::filesystem::{Creator, FileId, Handle, New, linux};
 use crate::volume::Volume;
 
 /// Only the daemon changes the backing folder, but a write through a mapping passes it by.

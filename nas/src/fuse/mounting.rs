@@ -12,7 +12,7 @@ use rustix::fs::{IFlags, MemfdFlags};
 use rustix::mount::{MountFlags, UnmountFlags};
 use sha2::{Digest as _, Sha256};
 
-use crate::disk::sys;
+use crate::filesystem::sys;
 use crate::volume::Volume;
 
 /// Mounts without fuser's help, which would unmount the path again when the session ends. Returns

@@ -12,7 +12,7 @@ use rustix::io::Errno;
 use super::Mount;
 use super::attributes::kind;
 use crate::backing::{Found, Place};
-use crate::disk::{Handle, linux};
+use crate::filesystem::{Handle, linux};
 
 /// A node, as the kernel learns of it.
 pub(super) struct Entry {

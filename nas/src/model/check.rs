@@ -6,12 +6,12 @@ use anyhow::{Result, bail, ensure};
 use bytes::Bytes;
 
 use super::clients::Clients;
-use super::disk::{MemoryDisk, TOP};
+use super::filesystem::{MemoryFileSystem, TOP};
 use super::world::World;
 use crate::backing::STATE;
 use crate::catalog::Record;
 use crate::clock::Clock as _;
-use crate::disk::Stat;
+use crate::filesystem::Stat;
 use crate::mark::{Mark, State};
 
 pub(crate) struct File {
@@ -25,8 +25,8 @@ pub(crate) struct File {
 pub(crate) type Tree = BTreeMap<String, File>;
 
 /// The regular files of a disk, by path.
-pub(crate) fn read_tree(world: &World, disk: &MemoryDisk) -> Tree {
-    let nodes = disk.peek(|image| image.nodes.clone());
+pub(crate) fn read_tree(world: &World, filesystem: &MemoryFileSystem) -> Tree {
+    let nodes = filesystem.peek(|image| image.nodes.clone());
     let mut tree = Tree::new();
     let mut unvisited = vec![(String::new(), TOP)];
     while let Some((path, inode)) = unvisited.pop() {

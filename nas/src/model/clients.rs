@@ -12,12 +12,12 @@ use parking_lot::Mutex;
 use rustix::fs::RenameFlags;
 
 use super::check::{Tree, read_tree};
-use super::disk::MemoryDisk;
+use super::filesystem::MemoryFileSystem;
 use super::world::{Fault, World};
 use crate::backing::{Found, Place};
 use crate::clock::Clock as _;
-use crate::disk::{Creator, Handle, New};
 use crate::file::Opened;
+use crate::filesystem::{Creator, Handle, New};
 use crate::mark::State;
 use crate::volume::Volume;
 
@@ -80,14 +80,14 @@ pub(crate) struct Expected {
 #[derive(Clone)]
 pub(crate) struct Clients {
     pub(crate) world: Arc<World>,
-    pub(crate) disk: Arc<MemoryDisk>,
+    pub(crate) filesystem: Arc<MemoryFileSystem>,
     pub(crate) volume: Arc<Volume>,
     pub(crate) expected: Arc<Mutex<Expected>>,
 }
 
 impl Clients {
     pub(crate) fn tree(&self) -> Tree {
-        read_tree(&self.world, &self.disk)
+        read_tree(&self.world, &self.filesystem)
     }
 
     pub(crate) fn find(&self, path: &str) -> Found {
@@ -225,7 +225,7 @@ impl Clients {
             && !matches!(action, Action::Create | Action::Replace | Action::Ingest)
             && expected.ingests.remove(&body).is_some()
         {
-            self.disk.peek(|image| image.commit());
+            self.filesystem.peek(|image| image.commit());
             expected.files.insert(path.to_owned(), vec![body]);
         }
         match action {
@@ -246,7 +246,7 @@ impl Clients {
             }
             _ => {
                 self.change_name(expected, action, path);
-                self.disk.peek(|image| image.commit());
+                self.filesystem.peek(|image| image.commit());
             }
         }
     }

@@ -11,7 +11,7 @@ use super::server::Server;
 use super::world::{Crash, Fault};
 use crate::backing::ACCESS_ACL;
 use crate::clock::Clock as _;
-use crate::disk::New;
+use crate::filesystem::New;
 use crate::mark::State;
 
 const PUBLIC: (u32, u32) = (1000, 0o644);
@@ -265,7 +265,7 @@ fn a_sparse_file_is_recalled_into_the_room_that_its_data_needs() {
     let (mut server, clients) = synced(0, PUBLIC);
     let id = clients.find("a").id;
     clients.volume.resize(id, 3 << 20, &|| Ok(())).unwrap();
-    clients.disk.peek(|image| image.capacity = 1 << 20);
+    clients.filesystem.peek(|image| image.capacity = 1 << 20);
     server.sync().unwrap();
     clients.volume.migrate(id, KEEP).unwrap();
     clients.volume.close(&clients.write("a", b"new"));

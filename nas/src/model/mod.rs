@@ -7,8 +7,8 @@
 mod bucket;
 mod check;
 mod clients;
-mod disk;
 mod examples;
+mod filesystem;
 mod server;
 pub(crate) mod world;
 

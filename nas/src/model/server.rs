@@ -12,7 +12,7 @@ use bytes::Bytes;
 use super::bucket::{MemoryBucket, Version};
 use super::check::read_tree;
 use super::clients::{Action, Clients, Expected};
-use super::disk::MemoryDisk;
+use super::filesystem::MemoryFileSystem;
 use super::world::{Crash, Fault, World};
 use super::{KEEP, config, settings};
 use crate::clock::Clock as _;
@@ -65,24 +65,24 @@ fn connect(world: &Arc<World>) -> (Config, Cluster) {
     (config, cluster)
 }
 
-fn mount(world: &Arc<World>, disk: &Arc<MemoryDisk>) -> Arc<Volume> {
+fn mount(world: &Arc<World>, filesystem: &Arc<MemoryFileSystem>) -> Arc<Volume> {
     let (config, cluster) = connect(world);
-    let disk = Arc::clone(disk);
-    Arc::new(Volume::new((config, settings()), disk, cluster, sync_channel(0).0).unwrap())
+    let filesystem = Arc::clone(filesystem);
+    Arc::new(Volume::new((config, settings()), filesystem, cluster, sync_channel(0).0).unwrap())
 }
 
 impl Server {
     pub(crate) fn start(seed: u64) -> Self {
         let world = World::new(seed);
-        let disk = world.disk();
-        disk.peek(|image| image.has_clones = seed.is_multiple_of(2));
-        let volume = mount(&world, &disk);
+        let filesystem = world.filesystem();
+        filesystem.peek(|image| image.has_clones = seed.is_multiple_of(2));
+        let volume = mount(&world, &filesystem);
         volume.follow(false).unwrap();
         let expected = Arc::default();
         Self {
             clients: Clients {
                 world,
-                disk,
+                filesystem,
                 volume,
                 expected,
             },
@@ -94,10 +94,10 @@ impl Server {
 
     pub(crate) fn restart(&mut self, crash: Crash) {
         let clients = &mut self.clients;
-        clients.disk = clients.disk.after(crash);
+        clients.filesystem = clients.filesystem.after(crash);
         *clients.world.plan.lock() = Default::default();
         clients.expected.lock().held = None;
-        clients.volume = mount(&clients.world, &clients.disk);
+        clients.volume = mount(&clients.world, &clients.filesystem);
         let has_listed = clients.volume.ledger.progress().unwrap().listed.is_some();
         (clients.volume.importer.listed).store(has_listed, std::sync::atomic::Ordering::SeqCst);
         clients.volume.survey().unwrap();
@@ -231,7 +231,7 @@ impl Server {
             found == *wanted || found.is_empty() && *has_succeeded == 0,
             "{to} is wrong"
         );
-        self.clients.disk.peek(|image| image.commit());
+        self.clients.filesystem.peek(|image| image.commit());
         let files = found
             .into_iter()
             .map(|(path, it)| (to.clone() + &path, Vec::from_iter(it)));
@@ -244,14 +244,15 @@ impl Server {
     pub(crate) fn restore(&mut self) -> Result<Restored> {
         let world = Arc::clone(&self.clients.world);
         world.objects.lock().epoch += 1;
-        let mut disk = world.disk();
-        let restore =
-            |disk: &Arc<MemoryDisk>| restore_into(Arc::clone(disk) as _, &connect(&world).1);
-        let first = restore(&disk);
+        let mut filesystem = world.filesystem();
+        let restore = |filesystem: &Arc<MemoryFileSystem>| {
+            restore_into(Arc::clone(filesystem) as _, &connect(&world).1)
+        };
+        let first = restore(&filesystem);
         let plan = std::mem::take(&mut *world.plan.lock());
-        disk = disk.after(plan.crash.unwrap_or(Crash::Kill));
-        let restored = first.or_else(|_| restore(&disk))?;
-        self.clients.disk = disk;
+        filesystem = filesystem.after(plan.crash.unwrap_or(Crash::Kill));
+        let restored = first.or_else(|_| restore(&filesystem))?;
+        self.clients.filesystem = filesystem;
         self.restart(Crash::KeepsData);
         world.plan.lock().fault = plan.fault.map(|(fault, _)| (fault, usize::MAX));
         Ok(restored)
@@ -262,7 +263,7 @@ impl Server {
         let before = self.contents("");
         let is_synced = self.synced.take() == Some(old.expected.lock().actions);
         let restored = self.restore()?;
-        let tree = read_tree(&old.world, &self.clients.disk);
+        let tree = read_tree(&old.world, &self.clients.filesystem);
         let is_whole = self.contents("") == before || !restored.warnings.is_empty();
         let paths = (before.keys(), tree.keys());
         ensure!(
@@ -301,7 +302,7 @@ impl Server {
         let (empty, files): (Contents, Contents) = (contents.into_iter())
             .partition(|(path, it)| it.as_deref() == Some(&[]) || path.ends_with("spare"));
         empty.keys().for_each(|path| self.clients.remove(path));
-        self.clients.disk.peek(|image| image.commit());
+        self.clients.filesystem.peek(|image| image.commit());
         let expected = &mut *self.clients.expected.lock();
         *expected = Expected {
             files: files

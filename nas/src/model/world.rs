@@ -8,7 +8,7 @@ use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
 
 use super::bucket::Objects;
-use super::disk::{Image, MemoryDisk};
+use super::filesystem::{Image, MemoryFileSystem};
 use crate::clock::Clock;
 use crate::mark::Time;
 
@@ -90,8 +90,8 @@ impl World {
     }
 
     /// A new, empty disk.
-    pub(crate) fn disk(self: &Arc<Self>) -> Arc<MemoryDisk> {
-        MemoryDisk::new(Arc::clone(self), Image::new())
+    pub(crate) fn filesystem(self: &Arc<Self>) -> Arc<MemoryFileSystem> {
+        MemoryFileSystem::new(Arc::clone(self), Image::new())
     }
 
     pub(crate) fn below(&self, end: usize) -> usize {
@@ -125,6 +125,7 @@ impl World {
     }
 }
 
+// tidy: allow time: it is this crate's own trait, whose sleeps block
 impl Clock for World {
     fn now(&self) -> Time {
         Time::from_ms(START_MS + self.elapsed().as_millis() as u64)

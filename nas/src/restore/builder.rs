@@ -14,7 +14,7 @@ use rustix::fs::{FileType, OFlags, RenameFlags};
 use super::later::{Later, Upload};
 use crate::backing::{Attributes, Backing, Found, Place};
 use crate::catalog::{Inode, Record};
-use crate::disk::{Creator, FileId, Handle, New, unless_gone};
+use crate::filesystem::{Creator, FileId, Handle, New, unless_gone};
 use crate::heirs::{self, Unprotected};
 use crate::mark::{Mark, State};
 use crate::names;

@@ -14,8 +14,8 @@ use crate::backing::{Backing, STATE};
 use crate::catalog::{Catalog, Record};
 use crate::cluster::Cluster;
 use crate::config::Folder;
-use crate::disk::Disk;
-use crate::disk::linux::Linux;
+use crate::filesystem::FileSystem;
+use crate::filesystem::linux::Linux;
 use crate::ledger::{BATCH, Known, Ledger};
 use crate::mark::Mark;
 
@@ -47,12 +47,12 @@ pub fn restore(folder: &Folder, cluster: &Cluster) -> Result<Restored> {
     restore_into(Linux::open(folder.path())?, cluster)
 }
 
-pub(crate) fn restore_into(disk: Arc<dyn Disk>, cluster: &Cluster) -> Result<Restored> {
-    let backing = Backing::new(Arc::clone(&disk))?;
-    let ledger = Ledger::new(disk);
+pub(crate) fn restore_into(filesystem: Arc<dyn FileSystem>, cluster: &Cluster) -> Result<Restored> {
+    let backing = Backing::new(Arc::clone(&filesystem))?;
+    let ledger = Ledger::new(filesystem);
     backing.empty(&backing.root)?;
     backing.empty(&backing.staging)?;
-    backing.disk.remove_ledger()?;
+    backing.filesystem.remove_ledger()?;
     let mut restored = Restored::default();
     let catalog = cluster.choose_catalog(0, &mut restored.warnings)?;
     if let Some(catalog) = &catalog {
@@ -89,7 +89,7 @@ pub(crate) fn restore_into(disk: Arc<dyn Disk>, cluster: &Cluster) -> Result<Res
     })?;
     ledger.point(&mut stubs, &|_| true)?;
     ledger.edit(|edit| edit.advance(|it| (it.awaits_check, it.is_complete) = (true, true)))?;
-    backing.disk.sync()?;
+    backing.filesystem.sync()?;
     Ok(restored)
 }
 

@@ -2,7 +2,7 @@
 
 use sha2::{Digest as _, Sha256};
 
-use crate::disk::FileId;
+use crate::filesystem::FileId;
 use crate::mark::Object;
 
 /// [`origin`].

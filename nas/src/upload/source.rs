@@ -5,8 +5,8 @@ use bytes::Bytes;
 use sha2::{Digest as _, Sha256};
 
 use super::Busy;
-use crate::disk::{Creator, Handle, Stat};
 use crate::file::Active;
+use crate::filesystem::{Creator, Handle, Stat};
 use crate::volume::Volume;
 
 /// A recall of a sparse file leaves a hole for each block of zeros of this size.

@@ -145,7 +145,7 @@ pub(crate) trait Inode: Any + Send + Sync {
 }
 
 /// The backing folder's file system.
-pub(crate) trait Disk: Send + Sync {
+pub(crate) trait FileSystem: Send + Sync {
     /// The backing folder.
     fn root(&self) -> Handle;
     fn open(&self, id: FileId, flags: OFlags) -> io::Result<Handle>;

@@ -19,7 +19,7 @@ use rustix::fs::{
 };
 use rustix::io::Errno;
 
-use super::{Capacity, Creator, Disk, FileId, Handle, Inode, New, Stat, sys, unless_gone};
+use super::{Capacity, Creator, FileId, FileSystem, Handle, Inode, New, Stat, sys, unless_gone};
 use crate::backing::STATE;
 use crate::mark::Time;
 
@@ -72,7 +72,7 @@ impl Linux {
     }
 }
 
-impl Disk for Linux {
+impl FileSystem for Linux {
     fn root(&self) -> Handle {
         Arc::clone(&self.root)
     }

@@ -15,7 +15,7 @@ use rustix::io::Errno;
 use super::world::{Crash, Step, World};
 use crate::backing::{ROOT, STAGING, STATE};
 use crate::clock::Clock as _;
-use crate::disk::{Capacity, Creator, Disk, FileId, Handle, Inode, New, Stat};
+use crate::filesystem::{Capacity, Creator, FileId, FileSystem, Handle, Inode, New, Stat};
 use crate::mark::{self, Mark, State, Time};
 use crate::upload::source::is_zeros;
 
@@ -149,14 +149,14 @@ impl Image {
 }
 
 /// A disk during one run of its server.
-pub(crate) struct MemoryDisk {
+pub(crate) struct MemoryFileSystem {
     own: Weak<Self>,
     world: Arc<World>,
     /// `None` once the server has ended.
     pub(crate) image: Mutex<Option<Image>>,
 }
 
-impl MemoryDisk {
+impl MemoryFileSystem {
     pub(crate) fn new(world: Arc<World>, image: Image) -> Arc<Self> {
         Arc::new_cyclic(|own| Self {
             own: own.clone(),
@@ -195,7 +195,7 @@ impl MemoryDisk {
     }
 }
 
-impl Disk for MemoryDisk {
+impl FileSystem for MemoryFileSystem {
     fn root(&self) -> Handle {
         self.handle(TOP)
     }
@@ -258,7 +258,7 @@ impl Disk for MemoryDisk {
     }
 }
 
-struct LedgerFile(Arc<MemoryDisk>);
+struct LedgerFile(Arc<MemoryFileSystem>);
 
 impl std::fmt::Debug for LedgerFile {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -312,7 +312,7 @@ fn resize(bytes: &mut Vec<u8>, len: u64) {
 }
 
 /// An inode of a disk, by its number.
-struct Open(Arc<MemoryDisk>, u64);
+struct Open(Arc<MemoryFileSystem>, u64);
 
 fn number(handle: &Handle) -> u64 {
     (&**handle as &dyn Any).downcast_ref::<Open>().unwrap().1
