@@ -48,6 +48,10 @@ async fn a_backlog_survives_crashes_and_a_backfill_adds_older_objects() {
     assert!(refusal.unwrap_err().contains("replication"));
 
     there.kill_all().await;
+    // Another test's cluster must not get the port, and with it the backlog.
+    let reserved = tokio::net::TcpSocket::new_v4().unwrap();
+    reserved.set_reuseaddr(true).unwrap();
+    eventually(|| std::future::ready(reserved.bind(there.s3))).await;
     let client = here.client();
     let get = || client.get_bucket_replication().bucket("photos").send();
     assert_eq!(
