@@ -45,6 +45,31 @@ install_prometheus() {
   rm "$folder"/prometheus_*.deb
 }
 
+# install_samba_domain: exports in SAMBA_DOMAIN a folder with the packages that a domain controller
+# and a member need beside the installed Samba. They are only unpacked, because installing them
+# would start winbindd and can change /etc/nsswitch.conf.
+install_samba_domain() {
+  local version name wanted=()
+  version=$(dpkg-query --show --showformat '${Version}' samba)
+  export SAMBA_DOMAIN=$tools/samba-domain-${version#*:}
+  [ ! -x "$SAMBA_DOMAIN/usr/sbin/winbindd" ] || return 0
+  # Older distributions have the first two in the package samba. winbind marks the end.
+  for name in samba-ad-dc samba-ad-provision samba-dsdb-modules libnss-winbind winbind; do
+    if [[ $name != samba-ad-* ]] || apt-cache show "$name" &>/dev/null; then
+      wanted+=("$name=$version")
+    fi
+  done
+  mkdir -p "$SAMBA_DOMAIN"
+  if ! (cd "$SAMBA_DOMAIN" && apt-get download --quiet "${wanted[@]}"); then
+    echo "test-clients: cannot download ${wanted[*]}. Run 'apt-get update', and upgrade samba." >&2
+    exit 1
+  fi
+  for name in "${wanted[@]}"; do
+    dpkg-deb --extract "$SAMBA_DOMAIN/${name%=*}"_*.deb "$SAMBA_DOMAIN"
+  done
+  rm "$SAMBA_DOMAIN"/*.deb
+}
+
 # install_grafana_schema VERSION TYPESCRIPT_VERSION: installs Grafana's schema package and
 # TypeScript from npm, and exports their folder in GRAFANA_SCHEMA.
 install_grafana_schema() {
@@ -120,6 +145,8 @@ compgen -G '/usr/lib/*/ganesha/libfsalvfs.so*' >/dev/null || packages+=(nfs-gane
 if ! compgen -G '/usr/lib/*/samba/vfs/streams_xattr.so' >/dev/null; then
   packages+=(samba-vfs-modules)
 fi
+# The domain controller's password module links to it.
+compgen -G '/usr/lib/*/libgpgme.so.*' >/dev/null || packages+=(libgpgme11)
 compgen -G '/usr/lib/*/faketime/libfaketimeMT.so.1' >/dev/null || packages+=(libfaketime)
 for pair in curl:curl fish:fish man:man-db systemd-analyze:systemd zsh:zsh; do
   command -v "${pair%:*}" >/dev/null || packages+=("${pair#*:}")
@@ -134,6 +161,7 @@ if ! command -v heif-enc >/dev/null && apt-cache show libheif-plugin-x265 &>/dev
 fi
 [ "${#packages[@]}" -eq 0 ] || "$root/scripts/setup.sh" --packages "${packages[@]}"
 install_prometheus
+install_samba_domain
 python_environment moto "$tests/requirements-moto.txt"
 export MOTO=$tools/moto/bin/moto_server
 python_environment crt "$tests/requirements-crt.txt"
