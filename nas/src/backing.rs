@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::filesystem::{FileId, FileSystem, Handle, Stat};
 use crate::mark::{self, Time};
+use crate::{headroom, usage};
 
 /// The volume's own folder in the backing folder. The mount hides it.
 pub(crate) const STATE: &str = ".enfilade";
@@ -185,7 +186,7 @@ impl Backing {
     }
 }
 
-/// The owner, mode, times and extended attributes of an inode, without its mark.
+/// The owner, mode, times and extended attributes of an inode, without its mark and its usage.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Attributes {
     pub(crate) mode: u32,
@@ -201,7 +202,10 @@ impl Attributes {
         let meta = file.stat()?;
         let mut extended = Vec::new();
         for name in file.attribute_names()? {
-            if name != mark::NAME {
+            if ![mark::NAME, usage::NAME, headroom::NAME]
+                .iter()
+                .any(|own| name == *own)
+            {
                 let value = file.attribute(&name)?;
                 extended.extend(value.map(|value| (name.into_vec(), value)));
             }

@@ -16,6 +16,10 @@ pub(crate) enum Bug {
     ForgetsSharers,
     /// A version expires while a catalog lists it.
     IgnoresCatalogs,
+    /// A follower adds new files before it has closed the folders that become private.
+    OpensBeforeClosing,
+    /// A catalog's version ids are used at another site.
+    TrustsForeignIds,
 }
 
 #[cfg(test)]

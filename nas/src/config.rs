@@ -36,6 +36,9 @@ pub struct Config {
     pub epoch: u32,
     /// Whether the volume only shows the bucket, and is not attached to it.
     pub read_only: bool,
+    /// Whether it was made to follow a writer, and so never shows the bucket's keys.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub follows: bool,
     /// Whether a restore has begun and not finished.
     pub restoring: bool,
     /// The URL of an S3 gateway.
@@ -102,6 +105,12 @@ pub struct Settings {
     pub protect_mount_point: bool,
     /// Whether the mount gets a UUID, which keeps the handles of NFS-Ganesha valid.
     pub with_uuid: bool,
+    /// The users whose reads do not count as use.
+    pub scanners: Vec<u32>,
+    /// The file of the access log.
+    pub audit_log: Option<PathBuf>,
+    /// Whether resource forks move from attributes to `._` files.
+    pub apple_double: bool,
 }
 
 /// A locked backing folder, which may hold a volume.

@@ -6,19 +6,19 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Context as _, Result, anyhow, ensure};
 use fuser::{Session, SessionACL};
+use serde_json::{Value, json};
 
+use crate::audit::{self, Audit};
 use crate::cluster::Cluster;
 use crate::cluster::routes::Routes;
 use crate::config::{Config, Discovery, Folder, Settings};
 use crate::control::{self, Paths};
-use crate::filesystem::FileId;
 use crate::filesystem::linux::Linux;
 use crate::fuse::{Overlay, mounting};
-use crate::parallel;
 use crate::volume::Volume;
 
 /// A request that syncs occupies one of them.
@@ -29,6 +29,7 @@ const LISTING_WAIT: Duration = Duration::from_secs(30);
 
 const FOLLOW_INTERVAL: Duration = Duration::from_secs(1);
 const PRESENCE_INTERVAL: Duration = Duration::from_secs(2);
+const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 const DISCOVERY_INTERVAL: Duration = Duration::from_secs(30);
 const PROBE_INTERVAL: Duration = Duration::from_secs(15);
 
@@ -53,6 +54,7 @@ impl Stopper {
 pub struct Daemon {
     volume: Arc<Volume>,
     mount_point: PathBuf,
+    audit: Option<Arc<Audit>>,
     stopper: Stopper,
     stopped: Receiver<Result<()>>,
     /// Set once the cluster must hear no more from this server.
@@ -72,7 +74,8 @@ impl Daemon {
         let name = folder.path().display();
         ensure!(
             !config.restoring,
-            "the restore into {name} is unfinished: repeat `enfilade nas restore`"
+            "the restore into {name} is unfinished: repeat `enfilade nas {}`",
+            if config.follows { "promote" } else { "restore" }
         );
         ensure!(
             !folder.is_copy()?,
@@ -83,23 +86,18 @@ impl Daemon {
                 .with_context(|| format!("cannot mount on {}", mount_point.display()))?;
         let bind = |at| TcpListener::bind(at).context(format!("cannot serve metrics on {at}"));
         let metrics = settings.metrics.map(bind).transpose()?;
-        let ((recalls, queued), (sender, stopped)) = (sync_channel(1024), sync_channel(1));
+        let (sender, stopped) = sync_channel(1);
         let cluster = Cluster::new(&config, Arc::clone(&routes));
-        let open = || {
-            Volume::new(
-                (config, settings),
-                Linux::open(folder.path())?,
-                cluster,
-                recalls,
-            )
-        };
+        let open = || Volume::new((config, settings), Linux::open(folder.path())?, cluster);
         let volume = Arc::new(open().with_context(|| format!("cannot open {name}"))?);
+        let audit = open_audit(&volume, [folder.path(), &mount_point])?;
         // A full file system must not prevent a mount.
         let _ = volume.backing.mirror_root();
         routes.learn(&folder.addresses());
         let daemon = Self {
             volume,
             mount_point,
+            audit,
             stopper: Stopper(sender),
             stopped,
             is_silent: Arc::default(),
@@ -117,7 +115,7 @@ impl Daemon {
         } else {
             Duration::from_secs(2)
         });
-        daemon.start_workers(queued, metrics)?;
+        daemon.start_workers(metrics)?;
         daemon.mount(routes)?;
         Ok(daemon)
     }
@@ -150,12 +148,13 @@ impl Daemon {
         self.spawn("import", move |it| follow(&it, &is_silent, &followed))?;
         let is_silent = Arc::clone(&self.is_silent);
         let folder = Arc::clone(&self.folder);
-        self.spawn("presence", move |volume| attend(&volume, &is_silent))?;
+        let mount_point = self.mount_point.clone();
+        self.spawn("presence", move |it| attend(&it, &mount_point, &is_silent))?;
         self.spawn("discovery", move |it| discover(&it, &routes, &folder))?;
         Ok(has_followed)
     }
 
-    fn start_workers(&self, recalls: Receiver<FileId>, metrics: Option<TcpListener>) -> Result<()> {
+    fn start_workers(&self, metrics: Option<TcpListener>) -> Result<()> {
         let paths = Paths {
             backing: self.folder.path().to_owned(),
             mount_point: self.mount_point.clone(),
@@ -165,20 +164,16 @@ impl Daemon {
         self.spawn("control", move |volume| {
             control::serve(&volume, &listener, &paths, &stopper)
         })?;
-        self.spawn("recall", move |volume| {
-            parallel::each(volume.cluster.bucket.workers(), recalls, |id| {
-                let _ = (volume.recall(id)).inspect_err(|error| volume.report("recall", error));
-                Ok(())
-            })
-        })?;
+        self.spawn("recall", |volume| volume.keep_recalling())?;
         self.spawn("streams", |volume| {
             loop {
-                thread::sleep(Duration::from_secs(5));
-                let streams = volume.files.all().into_iter();
-                let streams = streams.filter_map(|file| file.state.try_lock()?.stream.clone());
-                streams.for_each(|stream| stream.drop_idle_spans());
+                thread::sleep(Duration::from_secs(2));
+                volume.end_idle_streams();
             }
         })?;
+        if let Some(audit) = self.audit.clone() {
+            self.spawn("audit", move |volume| keep_logging(&volume, &audit))?;
+        }
         self.spawn("survey", |volume| {
             repeat(&volume, "survey", volume.survey_interval(), || {
                 volume.survey()?;
@@ -198,7 +193,12 @@ impl Daemon {
     }
 
     fn mount(&self, routes: Arc<Routes>) -> Result<()> {
-        let overlay = Overlay::new(Arc::clone(&self.volume), routes, self.folder.path().into());
+        let backing = self.folder.path().into();
+        let overlay = Overlay::new(
+            (Arc::clone(&self.volume), routes),
+            backing,
+            self.audit.clone(),
+        );
         let mut options = fuser::Config::default();
         options.n_threads = Some(FUSE_THREADS);
         let start = |requests: std::fs::File| {
@@ -235,7 +235,10 @@ impl Daemon {
     pub fn wait(self) -> Result<()> {
         let result = self.stopped.recv()?;
         mounting::unmount(&self.mount_point);
-        if result.is_ok() && self.volume.check_attached().is_ok() && self.volume.fault().is_none() {
+        if let Some(Err(error)) = self.audit.as_ref().map(|it| it.flush(SystemTime::now())) {
+            self.volume.report("audit", &error.into());
+        }
+        if result.is_ok() && !self.volume.is_detaching() && self.volume.fault().is_none() {
             let (done, is_done) = sync_channel(1);
             let is_silent = Arc::clone(&self.is_silent);
             self.spawn("farewell", move |it| {
@@ -256,11 +259,11 @@ fn take_leave(volume: &Volume, is_silent: &AtomicBool) -> Result<()> {
     let changes = volume.uncatalogued.lock();
     let is_behind = changes.since_ms.or(changes.writing_since_ms).is_some();
     drop(changes);
-    if is_behind && volume.importer.has_listed() {
+    if is_behind && volume.importer.has_listed() && !volume.config.read_only {
         volume.write_catalog()?;
     }
     is_silent.store(true, SeqCst);
-    volume.cluster.announce(true)
+    volume.cluster.announce(true, None)
 }
 
 /// Repeats a task. It takes at most a fifth of the time, and a failure is tried again sooner.
@@ -289,15 +292,62 @@ fn repeat(
     }
 }
 
-/// Tells the cluster that this server runs. While requests fail, it asks whether it is fenced.
-fn attend(volume: &Volume, is_silent: &AtomicBool) -> Result<()> {
+/// The access log, which must not be among the files that it reports on.
+fn open_audit(volume: &Volume, own: [&Path; 2]) -> Result<Option<Arc<Audit>>> {
+    let Some(path) = &volume.settings.audit_log else {
+        return Ok(None);
+    };
+    let open = || {
+        let path = std::path::absolute(path)?;
+        let folder = std::fs::canonicalize(path.parent().context("it is no file")?)?;
+        let is_inside = own.iter().any(|own| folder.starts_with(own));
+        ensure!(!is_inside, "it is in the volume; choose a file outside");
+        Ok(Audit::open(&path, volume.metrics.audit_drops.clone())?)
+    };
+    let audit = open().with_context(|| format!("cannot open the access log {path:?}"))?;
+    Ok(Some(Arc::new(audit)))
+}
+
+fn keep_logging(volume: &Volume, audit: &Audit) -> Result<()> {
+    let mut was_failing = false;
+    loop {
+        thread::sleep(audit::INTERVAL);
+        let written = audit.flush(SystemTime::now());
+        let is_first = !std::mem::replace(&mut was_failing, written.is_err());
+        if let (Err(error), true) = (written, is_first) {
+            volume.report("audit", &anyhow!("cannot write the access log: {error}"));
+        }
+    }
+}
+
+/// The state of a volume, as its cluster keeps it.
+fn describe(volume: &Volume, mount_point: &Path) -> Result<Value> {
+    let mut health = volume.health()?;
+    let unusable = std::mem::take(&mut health.unusable_keys).len();
+    let mut state = serde_json::to_value(health)?;
+    state["unusable_keys"] = json!(unusable);
+    state["host"] = json!(rustix::system::uname().nodename().to_string_lossy());
+    state["mount_point"] = json!(mount_point.to_string_lossy());
+    Ok(state)
+}
+
+/// Tells the cluster that this server runs, and how. While requests fail, it also asks whether it
+/// is fenced.
+fn attend(volume: &Volume, mount_point: &Path, is_silent: &AtomicBool) -> Result<()> {
     let mut due = Instant::now();
-    while !volume.config.read_only && !volume.is_fenced() && !is_silent.load(SeqCst) {
-        if volume.fault.lock().is_some() {
+    let mut reported = None::<Instant>;
+    while !volume.is_fenced() && !is_silent.load(SeqCst) {
+        if volume.fault.lock().is_some() && !volume.config.read_only {
             let _ = volume.look_for_successor();
-        } else if Instant::now() >= due && volume.cluster.announce(false).is_err() {
-            // A cluster of a former release lacks the route.
-            due = Instant::now() + PROBE_INTERVAL;
+        }
+        if Instant::now() >= due {
+            let is_due = reported.is_none_or(|at| at.elapsed() >= REPORT_INTERVAL);
+            let state = is_due.then(|| describe(volume, mount_point).ok()).flatten();
+            reported = is_due.then(Instant::now).or(reported);
+            if volume.cluster.announce(false, state).is_err() && volume.fault.lock().is_none() {
+                // A cluster of a former release lacks the route.
+                due = Instant::now() + PROBE_INTERVAL;
+            }
         }
         thread::sleep(PRESENCE_INTERVAL);
     }

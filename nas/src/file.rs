@@ -6,7 +6,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Weak};
 
 use fuser::BackingId;
-use parking_lot::Mutex;
+use parking_lot::{Condvar, Mutex};
 use rustix::fs::OFlags;
 use rustix::io::Errno;
 
@@ -15,6 +15,7 @@ use crate::filesystem::{FileId, Handle};
 use crate::heirs::Unprotected;
 use crate::mark::{Mark, State};
 use crate::stream::Stream;
+use crate::usage::Usage;
 use crate::volume::Volume;
 
 type Table = Mutex<HashMap<FileId, Weak<Active>>>;
@@ -26,6 +27,9 @@ pub(crate) struct Active {
     pub(crate) transition: Mutex<()>,
     /// Whether the transition is a recall, for which the freeing of space must not wait.
     pub(crate) is_recalling: AtomicBool,
+    /// The bytes that a running recall has written. They stay while this is locked.
+    pub(crate) recalled: Mutex<Option<u64>>,
+    pub(crate) has_advanced: Condvar,
     /// Held while the mark changes, and never during a request to the cluster.
     pub(crate) state: Mutex<Open>,
     table: Arc<Table>,
@@ -45,6 +49,8 @@ pub(crate) struct Open {
     pub(crate) passthrough: Option<Arc<BackingId>>,
     /// Set while the file is an open stub.
     pub(crate) stream: Option<Arc<Stream>>,
+    /// Whether anyone but a scanner has opened it for reading.
+    pub(crate) has_user: bool,
     /// The kernel reports a failed writeback once, and all opens share one descriptor.
     pub(crate) sync_error: Option<i32>,
 }
@@ -68,6 +74,8 @@ impl Files {
                 id,
                 transition: Mutex::default(),
                 is_recalling: AtomicBool::default(),
+                recalled: Mutex::default(),
+                has_advanced: Condvar::new(),
                 state: Mutex::default(),
                 table: Arc::clone(&self.0),
             });
@@ -78,6 +86,13 @@ impl Files {
 
     pub(crate) fn all(&self) -> Vec<Arc<Active>> {
         self.0.lock().values().filter_map(Weak::upgrade).collect()
+    }
+}
+
+impl Active {
+    pub(crate) fn set_recalled(&self, bytes: Option<u64>) {
+        *self.recalled.lock() = bytes;
+        self.has_advanced.notify_all();
     }
 }
 
@@ -150,10 +165,11 @@ impl Volume {
         }
         let (reader, stream) = (open.reader.take(), open.stream.take());
         (open.passthrough, open.sync_error) = (None, None);
-        if let Some((reader, stream)) = reader.zip(stream).filter(|(_, it)| it.is_mostly_read()) {
-            let _ = reader.set_times(Some(self.clock.now()), None);
-            if self.excess(self.settings.low, stream.object.size) == 0 {
-                let _ = self.recalls.try_send(active.id);
+        let has_user = std::mem::take(&mut open.has_user);
+        if let Some((reader, stream)) = reader.zip(stream) {
+            stream.close(None);
+            if has_user && stream.passes() > 0 {
+                self.note_passes((active.id, &reader), stream.passes());
             }
         }
     }
@@ -222,6 +238,7 @@ impl Volume {
         let now_ms = self.clock.now_ms();
         if !open.is_resident {
             if let Some(mark) = Mark::read(file)?.filter(|mark| mark.state != State::Resident) {
+                Usage::keep_ctime(file);
                 // A full disk must not prevent a truncation.
                 let _ = Unprotected::new(now_ms).write(file);
                 mark.with(State::Resident).write(file)?;

@@ -19,6 +19,7 @@ use crate::filesystem::Handle;
 use crate::mark::{Mark, State, state_of};
 use crate::rights::Rights;
 use crate::upload::meta;
+use crate::usage::Usage;
 use crate::volume::Volume;
 
 /// The attribute of an [`Unprotected`].
@@ -213,6 +214,7 @@ impl Volume {
         if !is_resident || is_own || unprotected.inherited_ms != Some(since_ms) {
             return Ok(());
         }
+        Usage::keep_ctime(file);
         unprotected.inherited_ms = Some(begun_ms);
         self.pending.set_since(heir.id, unprotected.since_ms());
         unprotected.write_with(file, mark, rights)

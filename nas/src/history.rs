@@ -107,7 +107,9 @@ impl Volume {
             let name = listed.name.clone();
             let completed_ms = listed.completed_ms();
             let read = cluster.open_catalog(listed).and_then(|catalog| {
-                let chain = catalog.tree(cluster)?.find(path)?;
+                let mut chain = catalog.tree(cluster)?.find(path)?;
+                let translator = catalog.translator(cluster, &self.ledger)?;
+                chain.iter_mut().try_for_each(|it| translator.inode(it))?;
                 Ok((Arc::new(catalog), chain))
             });
             match read.with_context(|| format!("cannot read catalog {name}")) {

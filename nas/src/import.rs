@@ -18,10 +18,12 @@ use crate::cluster::header;
 use crate::filesystem::{FileId, unless_gone};
 use crate::ledger::{Intent, Known, Row};
 use crate::mark::{Mark, Object, State, Time, state_of, version_of};
-use crate::names;
+use crate::sites::ORIGINS;
 use crate::upload::meta;
 use crate::upload::source::scan;
+use crate::usage::Usage;
 use crate::volume::Volume;
+use crate::{names, rights};
 
 /// An upload can still commit for 10 minutes after it has failed (PROTOCOLS 2).
 const INTENT_AGE: Duration = Duration::from_secs(15 * 60);
@@ -55,6 +57,9 @@ impl Volume {
     /// Applies the bucket's changes. It lists the bucket if some may be missing, or on request.
     pub(crate) fn follow(&self, mut must_list: bool) -> Result<()> {
         let mut applied = self.importer.turn.lock();
+        if self.has_writer(false)? {
+            return self.follow_writer(&mut applied, must_list);
+        }
         let progress = self.ledger.progress()?;
         self.importer
             .listed
@@ -66,7 +71,11 @@ impl Volume {
         for _ in 0..100 {
             let changes = self.cluster.changes(&std::mem::take(&mut *applied));
             let changes = changes?;
-            let has_gap = changes.positions.iter().any(|at| at["dropped"] != 0);
+            // A writer's marker comes before its uploads, whose rights the keys do not show.
+            if self.has_writer(!changes.positions.is_empty())? {
+                return self.follow_writer(&mut applied, true);
+            }
+            let has_gap = changes.has_gap();
             let listed = Some(changes.incarnation);
             if std::mem::take(&mut must_list) || has_gap || self.ledger.progress()?.listed != listed
             {
@@ -89,11 +98,12 @@ impl Volume {
     /// Fills a new ledger, in case it replaces a lost one: no version may appear a second time.
     fn rebuild_ledger(&self) -> Result<()> {
         let cluster = &self.cluster;
+        let own = (self.config.epoch, &self.ledger);
         if !self.config.read_only
-            && let Some(catalog) = cluster.choose_catalog(self.config.epoch, &mut Vec::new())?
+            && let Some(catalog) = cluster.choose_catalog(own, &mut Vec::new())?
         {
             catalog.load_ledger(cluster, &self.ledger)?;
-            cluster.later_uploads(&self.ledger)?;
+            cluster.later_uploads(&self.ledger, Some(&catalog))?;
         }
         self.index(&mut |_, _| Ok(()))?;
         self.ledger
@@ -144,12 +154,35 @@ impl Volume {
         self.commit(&mut rows)
     }
 
+    /// Whether the volume has come from another site, whose writes may still arrive.
+    fn has_moved(&self) -> Result<bool> {
+        self.ledger.has_rows(&ORIGINS)
+    }
+
+    /// A stub for another client's object. A late upload from the former site is its owner's alone.
+    fn imported_stub(&self, folder: &Found, entry: &Entry) -> Result<Found> {
+        let late = self.has_moved()?.then(|| self.cluster.upload_of(entry));
+        let late = late.transpose()?.flatten();
+        let object = self.cluster.object_of(entry);
+        let new = (self.backing).new_stub(folder, object, Time::from_ms(entry.modified_ms))?;
+        if let Some(upload) = late {
+            upload.rights.impose(&new.file)?;
+            rights::close(&new.file)?;
+        }
+        Ok(new)
+    }
+
     fn commit(&self, rows: &mut Rows) -> Result<()> {
         if rows.is_empty() {
             return Ok(());
         }
         if !Bug::ImportsWithoutSync.is_injected() {
             self.backing.sync_names(self.clock.now())?;
+        }
+        if self.has_moved()? {
+            let new = rows.iter().filter(|(.., known)| known.is_some());
+            let new = new.map(|(key, tag, _)| (key.clone(), tag.clone()));
+            self.cluster.note_origins(&self.ledger, new)?;
         }
         self.changed();
         self.ledger.edit(|edit| {
@@ -330,10 +363,8 @@ impl Volume {
             if old.is_some() && self.cluster.metadata(&object)?.is_empty() {
                 return Err(io::Error::from(rustix::io::Errno::NOKEY).into());
             }
-            let mtime = Time::from_ms(entry.modified_ms);
             let new = stub.take().map(Ok);
-            let new =
-                new.unwrap_or_else(|| self.backing.new_stub(&folder, object.clone(), mtime))?;
+            let new = new.unwrap_or_else(|| self.imported_stub(&folder, entry))?;
             let place = Place::new(folder.id, name);
             let is_placed = match old {
                 Some(old) => self.replace(&place, old, &new, (&object.key, newer))?,
@@ -345,7 +376,7 @@ impl Volume {
             if is_placed {
                 self.invalidate(&place);
                 if self.backing.pinned_folder(folder.id)?.is_some() {
-                    let _ = self.recalls.try_send(new.id);
+                    self.recalls.add(new.id, None);
                 }
                 return Ok(Some(new.id));
             }
@@ -393,6 +424,7 @@ impl Volume {
         };
         // The mark must not outlast the data that it vouches for.
         file.sync()?;
+        Usage::keep_ctime(&file);
         mark.write(&file)?;
         open.is_resident = false;
         Ok(true)

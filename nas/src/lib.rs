@@ -4,6 +4,7 @@
 //! Its functions block, and must not run on a thread of the async runtime.
 //! docs/internals/nas.md gives the states, the formats and the rules.
 
+mod audit;
 mod backing;
 mod bug;
 mod catalog;
@@ -15,7 +16,10 @@ mod daemon;
 mod expiry;
 mod file;
 mod filesystem;
+mod follower;
+mod forks;
 mod fuse;
+mod headroom;
 mod heirs;
 mod history;
 mod import;
@@ -28,16 +32,20 @@ mod model;
 mod names;
 mod namespace;
 mod nodes;
+pub mod owner;
 mod parallel;
 mod pending;
+mod recalls;
 mod recover;
 mod restore;
 mod rights;
+mod sites;
 mod space;
 mod stream;
 mod stub;
 mod survey;
 mod upload;
+mod usage;
 mod volume;
 mod walk;
 
@@ -47,7 +55,8 @@ pub use self::cluster::routes::{AdminApi, OpenAdmin, Routes};
 pub use self::config::{Config, Discovery, Folder, Settings};
 pub use self::daemon::{Daemon, Stopper};
 pub use self::history::PathState;
-pub use self::restore::{Restored, restore};
+pub use self::recalls::PIN_MAX;
+pub use self::restore::{Restored, promote, restore};
 
 /// Runs the parsers on arbitrary input, for the fuzzer.
 #[doc(hidden)]
@@ -59,6 +68,10 @@ pub fn fuzz(input: &[u8]) {
     let _ = catalog::decode(input, &mut |_| Ok(()));
     let _ = catalog::decode_index(input);
     let _ = heirs::Unprotected::decode(input);
+    let _ = usage::Usage::decode(input);
+    let _ = sites::decode_origins(input);
+    let _ = owner::parse_pin(input);
+    stream::frames::fuzz(std::os::unix::ffi::OsStrExt::from_bytes(input));
     let _ = fuse::with_offline_flag(input.to_vec(), true);
     if let Ok(path) = names::path_of(&String::from_utf8_lossy(input)) {
         let mut parts = path.components();

@@ -69,6 +69,16 @@ pub(crate) enum State {
     Migrated,
 }
 
+impl State {
+    pub(crate) const fn name(self) -> &'static str {
+        match self {
+            Self::Resident => "resident",
+            Self::Premigrated => "premigrated",
+            Self::Migrated => "migrated",
+        }
+    }
+}
+
 /// A version in the bucket.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Object {

@@ -11,7 +11,7 @@ use prometheus::{Gauge, GaugeVec, IntCounter, IntCounterVec, Opts, Registry, Tex
 use crate::volume::Volume;
 
 const TRANSFERS: [&str; 5] = ["upload", "migrate", "recall", "stream", "import"];
-const OTHERS: [&str; 3] = ["catalog", "survey", "delete"];
+const OTHERS: [&str; 4] = ["catalog", "survey", "delete", "audit"];
 
 pub(crate) struct Metrics {
     registry: Registry,
@@ -20,7 +20,9 @@ pub(crate) struct Metrics {
     fill: Gauge,
     connected: Gauge,
     unusable: Gauge,
+    lag: GaugeVec,
     bytes: IntCounterVec,
+    pub(crate) audit_drops: IntCounter,
     pub(crate) errors: IntCounterVec,
     pub(crate) waits: IntCounter,
 }
@@ -50,7 +52,17 @@ impl Metrics {
             "enfilade_nas_space_waits_total",
             "Creates and opens that waited for space",
         );
+        let lag = opts(
+            "enfilade_nas_follow_lag_seconds",
+            "Age of the writer's catalog that a read-only volume shows",
+        );
+        let drops = opts(
+            "enfilade_nas_audit_dropped_total",
+            "Events that the access log has lost",
+        );
         let metrics = Self {
+            lag: add(&registry, GaugeVec::new(lag, &[]))?,
+            audit_drops: add(&registry, IntCounter::with_opts(drops))?,
             age: add(&registry, GaugeVec::new(age, &["kind"]))?,
             pending: gauge(
                 "enfilade_nas_pending_files",
@@ -79,13 +91,15 @@ impl Metrics {
             waits: add(&registry, IntCounter::with_opts(waits))?,
             registry,
         };
-        TRANSFERS
-            .iter()
-            .for_each(|operation| metrics.count(operation, 0));
+        Ok(metrics.zeroed())
+    }
+
+    fn zeroed(self) -> Self {
+        TRANSFERS.iter().for_each(|it| self.count(it, 0));
         for operation in TRANSFERS.iter().chain(&OTHERS) {
-            metrics.errors.with_label_values(&[operation]).inc_by(0);
+            self.errors.with_label_values(&[operation]).inc_by(0);
         }
-        Ok(metrics)
+        self
     }
 
     pub(crate) fn count(&self, operation: &str, bytes: u64) {
@@ -118,6 +132,10 @@ impl Volume {
             .set(health.used_bytes as f64 / health.total_bytes.max(1) as f64);
         metrics.connected.set(health.fault.is_none().into());
         metrics.unusable.set(health.unusable_keys.len() as f64);
+        if let Some(following) = health.following {
+            let lag = following.lag_seconds.map_or(f64::INFINITY, |it| it as f64);
+            metrics.lag.with_label_values::<&str>(&[]).set(lag);
+        }
         let page = TextEncoder::new().encode_to_string(&metrics.registry.gather())?;
         let response = format!(
             "HTTP/1.1 200 OK\r\nContent-Type: text/plain; version=0.0.4\r\nContent-Length: {}\r\n\

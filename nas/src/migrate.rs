@@ -17,6 +17,7 @@ use crate::heirs::Unprotected;
 use crate::mark::{Mark, Object, State, state_of};
 use crate::upload::source::{SPARSE_BLOCK, is_zeros, scan};
 use crate::upload::{Busy, meta};
+use crate::usage::Usage;
 use crate::volume::Volume;
 
 /// A stub keeps up to this many bytes for its attributes and extents.
@@ -76,6 +77,7 @@ impl Volume {
             _ if meta.size == 0 || meta.links == 0 => return Ok(()),
             // A crash can leave the blocks of a migration or of a recall.
             (State::Migrated, Some(mark)) if meta.allocated > STUB_BYTES => {
+                Usage::keep_ctime(&file);
                 file.sync()?;
                 return punch(&file, &mark);
             }
@@ -112,6 +114,7 @@ impl Volume {
             mtime: file.stat()?.mtime,
             object,
         };
+        Usage::keep_ctime(&file);
         mark.write(&file)?;
         file.sync()?;
         punch(&file, &mark)?;
@@ -126,6 +129,7 @@ impl Volume {
         let mark = mark.filter(|mark| mark.state == State::Premigrated && mark.object == *object);
         if let Some(mark) = mark.as_ref().filter(|_| !self.config.read_only) {
             let now_ms = self.clock.now_ms();
+            Usage::keep_ctime(file);
             let _ = Unprotected::new(now_ms).write(file);
             mark.with(State::Resident).write(file)?;
             // The key is the best guess of its path.
@@ -141,6 +145,7 @@ impl Volume {
         let _transition = active.transition.lock();
         active.is_recalling.store(true, SeqCst);
         let result = self.try_recall(&active);
+        active.set_recalled(None);
         active.is_recalling.store(false, SeqCst);
         result
     }
@@ -158,10 +163,16 @@ impl Volume {
             file.stat()?.size == object.size,
             "the stub was resized outside the mount"
         );
+        let open = active.state.lock();
+        Usage::keep_ctime(&file);
+        drop(open);
         // A stub that is not durable yet must not lose its blocks.
         file.sync()?;
         punch(&file, &mark)?;
-        let hash = keeping_capabilities(&file, || self.fill(&file, object));
+        let hash = keeping_capabilities(&file, || self.fill((active, &file), object));
+        if hash.is_err() {
+            active.set_recalled(None);
+        }
         let hash = hash.inspect_err(|_| drop(punch(&file, &mark)));
         let hash = hash.with_context(|| format!("cannot recall {:?}", object.key))?;
         // Without this, a power cut could keep the new mark and lose the data.
@@ -171,10 +182,11 @@ impl Volume {
         let mut open = active.state.lock();
         // A client may have set the time meanwhile.
         let mut mark = Mark::read(&file)?.context("the stub has lost its mark")?;
-        file.set_times(Some(self.clock.now()), Some(mark.mtime))?;
+        let _ = Usage::update(&file, |usage| usage.warm_ms = self.clock.now_ms());
+        file.set_times(None, Some(mark.mtime))?;
         (mark.state, mark.object.hash) = (State::Premigrated, Some(hash));
         mark.write(&file)?;
-        open.stream = None;
+        open.stream.take().inspect(|stream| stream.close(None));
         file.sync()?;
         self.metrics.count("recall", mark.object.size);
         Ok(())
@@ -188,7 +200,7 @@ impl Volume {
     }
 
     /// Downloads an object into a file without blocks. Returns its verified hash.
-    fn fill(&self, file: &Handle, object: &Object) -> Result<[u8; 32]> {
+    fn fill(&self, (active, file): (&Active, &Handle), object: &Object) -> Result<[u8; 32]> {
         // Unlike other requests, a download waits for the whole deadline in a long outage too.
         if self.cluster.bucket.outage().is_some() {
             self.cluster.bucket.get(object, 0..0, &mut |_| Ok(()))?;
@@ -208,6 +220,7 @@ impl Volume {
             };
             room.consume(write_data(file, (&buffer[..len], offset), grain)?);
             offset += len as u64;
+            active.set_recalled(Some(offset));
             buffer.drain(..len);
             Ok(())
         })?;

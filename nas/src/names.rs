@@ -15,6 +15,11 @@ pub(crate) const FILES: &str = ".enfilade/files/";
 const KEY_MAX: usize = 1024;
 const NAME_MAX: usize = 255;
 
+/// Whether a key can hold a file, unlike those of the marker and the catalogs.
+pub(crate) fn is_file(key: &str) -> bool {
+    !key.starts_with(RESERVED) || key.starts_with(FILES)
+}
+
 /// The key of a path, if it can be one. XML cannot carry every character.
 pub(crate) fn key_of(path: &Path) -> Option<&str> {
     let is_awkward = |c: char| c.is_control() || matches!(c, '\u{fffe}' | '\u{ffff}');

@@ -8,7 +8,7 @@ use rustix::fs::RenameFlags;
 use rustix::io::Errno;
 
 use crate::backing::{Found, Place};
-use crate::filesystem::{Handle, unless_gone};
+use crate::filesystem::{FileId, Handle, unless_gone};
 use crate::heirs::{Legacy, Unprotected};
 use crate::volume::Volume;
 
@@ -56,6 +56,18 @@ impl Volume {
         Ok(found)
     }
 
+    /// Runs a change that takes a name from an inode, which other names may still show.
+    fn losing_link(
+        &self,
+        found: Option<&Found>,
+        change: impl FnOnce() -> io::Result<()>,
+    ) -> io::Result<()> {
+        match found.filter(|it| it.meta.is_file() && it.meta.links > 1) {
+            Some(found) => self.visibly((found.id, &found.file), change),
+            None => change(),
+        }
+    }
+
     /// Keeps an inode that has just lost its last name, for clients that still use it.
     fn keep_if_unlinked(&self, found: Found) {
         if found.file.stat().is_ok_and(|meta| meta.links == 0) {
@@ -64,25 +76,29 @@ impl Volume {
         }
     }
 
-    pub(crate) fn remove(&self, (place, folder): Name<'_>, is_folder: bool) -> io::Result<()> {
+    /// Returns the inode that had the name.
+    pub(crate) fn remove(&self, (place, folder): Name<'_>, is_folder: bool) -> io::Result<FileId> {
         self.check_name(place)?;
         let namespace = self.namespace.read();
         let found = self.backing.child(folder, &place.name)?;
-        folder.unlink(&place.name, is_folder)?;
+        let unlink = || folder.unlink(&place.name, is_folder);
+        self.losing_link(Some(&found), unlink)?;
         self.vacancies
             .leave(place, Legacy::of(&found), self.clock.elapsed());
         drop(namespace);
         self.changed();
+        let id = found.id;
         self.keep_if_unlinked(found);
-        Ok(())
+        Ok(id)
     }
 
+    /// Returns the inode that has moved, and the one that had its new name.
     pub(crate) fn rename(
         &self,
         (from, source): Name<'_>,
         (to, target): Name<'_>,
         flags: RenameFlags,
-    ) -> io::Result<()> {
+    ) -> io::Result<(FileId, Option<FileId>)> {
         self.check_name(from).and(self.check_name(to))?;
         let namespace = self.namespace.read();
         let now = self.clock.elapsed();
@@ -92,15 +108,20 @@ impl Volume {
         if left.is_some() {
             self.disinherit(&moved)?;
         }
-        if let Err(error) = source.rename(&from.name, (target, &to.name), flags) {
+        let is_exchange = flags.contains(RenameFlags::EXCHANGE);
+        let exchanged = displaced.as_ref().filter(|_| is_exchange);
+        let rename = || source.rename(&from.name, (target, &to.name), flags);
+        let renamed = self.visibly((moved.id, &moved.file), || match exchanged {
+            Some(other) => self.visibly((other.id, &other.file), rename),
+            None => self.losing_link(displaced.as_ref(), rename),
+        });
+        if let Err(error) = renamed {
             let _ = left.map(|legacy| self.inherit(&moved, legacy, true));
             return Err(error);
         }
-        let is_exchange = flags.contains(RenameFlags::EXCHANGE);
-        let exchanged = displaced.as_ref().filter(|_| is_exchange);
         for (found, place) in [(Some(&moved), to), (exchanged, from)] {
             self.moved(place);
-            if let Some(found) = found.filter(|found| found.meta.is_file()) {
+            if let Some(found) = found.filter(|found| !found.meta.is_dir()) {
                 self.pending.set_place(found.id, place);
                 self.nodes.set_place(found.id, place.clone());
             }
@@ -117,9 +138,10 @@ impl Volume {
         self.vacancies
             .leave(from, left.filter(|_| !is_exchange), now);
         drop(namespace);
+        let ids = (moved.id, displaced.as_ref().map(|found| found.id));
         displaced
             .into_iter()
             .for_each(|found| self.keep_if_unlinked(found));
-        Ok(())
+        Ok(ids)
     }
 }

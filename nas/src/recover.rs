@@ -256,6 +256,7 @@ impl Volume {
         }
         if let (Source::Catalog(catalog, _), true) = (source, is_folder) {
             let tree = catalog.tree(&self.cluster)?;
+            let translator = catalog.translator(&self.cluster, &self.ledger)?;
             let folders = folders_below(&tree, top)?;
             let numbers: HashSet<_> = folders.iter().map(|folder| folder.inode).collect();
             tree.read(&|it| numbers.contains(&it), &mut |record| match record {
@@ -263,7 +264,9 @@ impl Volume {
                     folder,
                     name,
                     inode,
-                } if folders.contains(&folder) => builder.apply(unpinned(folder, name, inode)),
+                } if folders.contains(&folder) => {
+                    builder.apply(translator.record(unpinned(folder, name, inode))?)
+                }
                 _ => Ok(()),
             })?;
         }

@@ -1,4 +1,4 @@
-//! Who could use a content, so that a restore gives nobody else access to it.
+//! The rights that belong to a content, so that a restore gives nobody else access to it.
 //!
 //! A catalog has the attributes of its own moment. Content from another moment, a later upload or a
 //! name's former file, comes with these digests instead. If the restored file does not match them,
@@ -9,11 +9,11 @@ use std::io;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
-use crate::backing::{ACCESS_ACL, Backing, CAPABILITIES, DEFAULT_ACL};
+use crate::backing::{ACCESS_ACL, Attributes, Backing, CAPABILITIES, DEFAULT_ACL};
 use crate::filesystem::{FileId, Handle};
 
 /// The attributes that grant or deny access. Samba keeps a Windows ACL in the second.
-const ACLS: [&str; 2] = [ACCESS_ACL, "security.NTACL"];
+pub(crate) const ACLS: [&str; 2] = [ACCESS_ACL, "security.NTACL"];
 
 pub(crate) type Digest = [u8; 8];
 
@@ -35,24 +35,40 @@ fn shorten(hash: Sha256) -> Digest {
 impl Rights {
     pub(crate) fn read(file: &Handle) -> io::Result<Self> {
         let meta = file.stat()?;
+        let [posix, windows] = ACLS.map(|name| file.attribute(name.as_ref()));
+        let acls = [posix?, windows?].map(Option::unwrap_or_default);
+        Ok(Self::of([meta.user, meta.group, meta.mode], &acls))
+    }
+
+    fn of([user, group, mode]: [u32; 3], acls: &[Vec<u8>; 2]) -> Self {
         let mut hash = Sha256::new();
-        let user = meta.user;
-        let group = meta.group;
-        let mode = meta.mode & 0o777;
+        let mode = mode & 0o777;
         for number in [user, group, mode] {
             hash.update(number.to_le_bytes());
         }
-        for name in ACLS {
-            let acl = file.attribute(name.as_ref())?.unwrap_or_default();
+        for acl in acls {
             hash.update((acl.len() as u64).to_le_bytes());
             hash.update(acl);
         }
-        Ok(Self {
+        Self {
             user,
             group,
             mode,
             digest: Some(shorten(hash)),
-        })
+        }
+    }
+
+    /// As [`Self::impose`], for attributes that no file has yet. It closes them if they differ.
+    pub(crate) fn restrict(&self, attributes: &mut Attributes) {
+        attributes.take(CAPABILITIES);
+        (attributes.user, attributes.group) = (self.user, self.group);
+        attributes.mode = attributes.mode & libc::S_IFMT | self.mode;
+        let mut bare = attributes.clone();
+        let acls = ACLS.map(|name| bare.take(name).unwrap_or_default());
+        if Self::of([self.user, self.group, self.mode], &acls) != *self {
+            bare.mode &= !0o077;
+            *attributes = bare;
+        }
     }
 
     /// Gives them to a file, without set-id bits or capabilities. Returns whether its ACLs are the

@@ -9,12 +9,12 @@ use anyhow::Result;
 use parking_lot::Mutex;
 use rustix::io::Errno;
 
-use crate::backing::Place;
+use crate::backing::{Found, Place};
 use crate::cluster::NoBackup;
 use crate::filesystem::{FileId, Handle, Stat};
-use crate::mark::Time;
 use crate::migrate::STUB_BYTES;
 use crate::upload::Busy;
+use crate::usage::Usage;
 use crate::volume::Volume;
 use crate::walk::{Visit, has_pin};
 
@@ -28,6 +28,9 @@ const RECALL_WAIT: Duration = Duration::from_secs(300);
 const BACKUP_WAIT: Duration = Duration::from_secs(15);
 
 const POLL: Duration = Duration::from_millis(20);
+
+/// A walk that takes no longer may be repeated at once.
+const QUICK_WALK: Duration = Duration::from_millis(200);
 
 /// The candidates that one walk keeps, and those that move together.
 const CANDIDATES_MAX: usize = 200_000;
@@ -43,6 +46,9 @@ const BALLAST_MAX: u64 = 256 << 20;
 pub(crate) struct Space {
     /// The bytes that recalls are about to write.
     reserved: AtomicU64,
+    /// The bytes for which [`Volume::make_room`] has made room.
+    promised: AtomicU64,
+    cold: Mutex<Cold>,
     /// Whether the last attempt freed nothing, so that waiting is pointless.
     is_stuck: AtomicBool,
     /// Set to end the pause after such an attempt.
@@ -51,6 +57,15 @@ pub(crate) struct Space {
     has_failed: AtomicBool,
     /// Why the fill stays above the high watermark.
     pub(crate) obstacle: Mutex<Option<String>>,
+}
+
+/// The remaining candidates of the last walk. Whoever frees space holds it.
+#[derive(Default)]
+struct Cold {
+    /// The coldest last.
+    files: Vec<Candidate>,
+    /// Before this time, a recall is not worth another walk.
+    next_walk: Duration,
 }
 
 impl Space {
@@ -62,7 +77,7 @@ impl Space {
 /// A file that could migrate. The coldest is the least.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Candidate {
-    pub(crate) used: Time,
+    heat_ms: u64,
     id: FileId,
     pub(crate) bytes: u64,
     place: Place,
@@ -73,7 +88,7 @@ impl Candidate {
         let meta = &entry.found.meta;
         let bytes = meta.allocated;
         (bytes > STUB_BYTES && meta.size > 0 && !entry.is_pinned()).then(|| Self {
-            used: meta.used(),
+            heat_ms: Usage::read(&entry.found.file, meta).heat_ms(meta),
             id: entry.found.id,
             bytes,
             place: entry.place.clone(),
@@ -83,15 +98,20 @@ impl Candidate {
 
 /// Space that is promised to a recall.
 pub(crate) struct Reservation<'a> {
-    space: &'a Space,
+    total: &'a AtomicU64,
     left: u64,
 }
 
-impl Reservation<'_> {
+impl<'a> Reservation<'a> {
+    fn new(total: &'a AtomicU64, left: u64) -> Self {
+        total.fetch_add(left, SeqCst);
+        Self { total, left }
+    }
+
     pub(crate) fn consume(&mut self, bytes: u64) {
         let bytes = bytes.min(self.left);
         self.left -= bytes;
-        self.space.reserved.fetch_sub(bytes, SeqCst);
+        self.total.fetch_sub(bytes, SeqCst);
     }
 }
 
@@ -138,8 +158,7 @@ impl Volume {
         if bytes > self.backing.filesystem.capacity()?.total {
             return Err(Errno::NOSPC.into());
         }
-        space.reserved.fetch_add(bytes, SeqCst);
-        let reservation = Reservation { space, left: bytes };
+        let reservation = Reservation::new(&space.reserved, bytes);
         let deadline = self.clock.elapsed() + RECALL_WAIT;
         let fits = || self.excess(100, 0) == 0;
         if !fits() {
@@ -156,7 +175,7 @@ impl Volume {
 
     /// Frees space whenever the fill is above the high watermark, until the process ends.
     pub(crate) fn keep_space(&self) -> Result<()> {
-        let (space, mut candidates) = (&self.space, Vec::new());
+        let space = &self.space;
         let mut retry = self.clock.elapsed();
         let mut pause = Duration::ZERO;
         loop {
@@ -174,7 +193,7 @@ impl Volume {
                 self.keep_ballast(true);
             } else if is_wanted || self.clock.elapsed() >= retry {
                 let began = self.clock.elapsed();
-                let freed = self.free(&mut candidates);
+                let freed = self.free();
                 let freed = freed.inspect_err(|error| self.report("migrate", error));
                 let is_stuck = freed.is_err() || self.excess(self.settings.high, 0) > 0;
                 space.is_stuck.store(is_stuck, SeqCst);
@@ -207,23 +226,66 @@ impl Volume {
         }
     }
 
-    /// Migrates files until the low watermark is reached, or a new walk frees nothing.
-    fn free(&self, candidates: &mut Vec<Candidate>) -> Result<()> {
+    /// Migrates files until the low watermark is reached, or a new walk frees nothing. Expiring
+    /// pins give way only to the high watermark.
+    pub(crate) fn free(&self) -> Result<()> {
+        let candidates = &mut self.space.cold.lock().files;
         let mut may_walk = true;
         loop {
             let mut wanted = self.excess(self.settings.low, 0);
-            if wanted == 0 || self.is_detaching() || (candidates.is_empty() && !may_walk) {
+            let spare = wanted.saturating_sub(self.excess(self.settings.high, 0));
+            if wanted == 0 || self.is_detaching() {
                 return Ok(());
             }
-            if candidates.is_empty() {
-                (*candidates, may_walk) = (self.coldest()?, false);
-            }
+            let now_ms = self.clock.now_ms();
             let mut batch = Vec::new();
-            while let Some(next) = candidates.pop_if(|_| wanted > 0 && batch.len() < BATCH_MAX) {
+            while let Some(next) = candidates.pop_if(|next| {
+                // The pinned ones come last, and only after a new walk has found no other.
+                let is_due = next.heat_ms <= now_ms || !may_walk && wanted > spare;
+                is_due && wanted > 0 && batch.len() < BATCH_MAX
+            }) {
                 wanted = wanted.saturating_sub(next.bytes);
                 batch.push(next);
             }
-            may_walk |= self.release(&batch)? > 0;
+            if !batch.is_empty() {
+                may_walk |= self.release(&batch)? > 0;
+            } else if std::mem::take(&mut may_walk) {
+                *candidates = self.coldest()?;
+            } else {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Makes room for `bytes` below the high watermark, at the cost of files that are colder than
+    /// a time. It frees nothing if those do not suffice.
+    pub(crate) fn make_room(&self, bytes: u64, than_ms: u64) -> Result<Option<Reservation<'_>>> {
+        let promised = &self.space.promised;
+        let mut cold = self.space.cold.lock();
+        let mut may_walk = self.clock.elapsed() >= cold.next_walk;
+        loop {
+            // A running recall has its reservation as well as its promise.
+            let reserved = self.space.reserved.load(SeqCst);
+            let waiting = promised.load(SeqCst).saturating_sub(reserved);
+            let mut wanted = self.excess(self.settings.high, bytes + waiting);
+            if wanted == 0 {
+                return Ok(Some(Reservation::new(promised, bytes)));
+            }
+            let mut kept = cold.files.len();
+            while wanted > 0 && kept > 0 && cold.files[kept - 1].heat_ms < than_ms {
+                kept -= 1;
+                wanted = wanted.saturating_sub(cold.files[kept].bytes);
+            }
+            if wanted == 0 {
+                self.release(&cold.files.split_off(kept))?;
+            } else if std::mem::take(&mut may_walk) {
+                let began = self.clock.elapsed();
+                cold.files = self.coldest()?;
+                cold.next_walk =
+                    began + 5 * (self.clock.elapsed() - began).saturating_sub(QUICK_WALK);
+            } else {
+                return Ok(None);
+            }
         }
     }
 
@@ -248,7 +310,8 @@ impl Volume {
                 .at(&one.place)
                 .ok()
                 .filter(|found| found.id == one.id);
-            found.is_some_and(|found| found.meta.used() <= one.used && !has_pin(&found.file))
+            let heat_ms = |it: &Found| Usage::read(&it.file, &it.meta).heat_ms(&it.meta);
+            found.is_some_and(|found| heat_ms(&found) <= one.heat_ms && !has_pin(&found.file))
                 && matches!(self.backing.pinned_folder(one.place.folder), Ok(None))
                 && !self.files.get(one.id).is_recalling.load(SeqCst)
         };
@@ -293,7 +356,10 @@ impl Volume {
         };
         // What is uploaded already goes first. The rest is uploaded together, for one backup.
         let _ = each(&migrate);
-        let uploaded = each(&|one| self.upload(one.id, Some(&one.place)));
+        let uploaded = match self.config.read_only {
+            true => Ok(()),
+            false => each(&|one| self.upload(one.id, Some(&one.place))),
+        };
         each(&migrate)?;
         match freed.into_inner() {
             0 => uploaded.map(|()| 0),

@@ -4,10 +4,12 @@ use std::ffi::OsStr;
 use std::io;
 use std::path::Path;
 
+use rustix::fs::FileType;
 use rustix::io::Errno;
 
 use crate::backing::{Backing, Found};
-use crate::filesystem::{Creator, New, unless_gone};
+use crate::catalog::Inode;
+use crate::filesystem::{Creator, Handle, New, unless_gone};
 use crate::mark::{Mark, Object, State, Time};
 
 impl Backing {
@@ -47,6 +49,26 @@ impl Backing {
                 .ok_or(Errno::NOTDIR)?;
         }
         Ok(folder)
+    }
+
+    /// Creates a catalog's inode, other than a folder, still without its attributes.
+    pub(crate) fn create(
+        &self,
+        scratch: &Found,
+        (folder, name): (&Handle, &OsStr),
+        inode: &Inode,
+    ) -> io::Result<Found> {
+        let new = match (&inode.mark, inode.kind()) {
+            (Some(mark), _) => {
+                let stub = self.new_stub(scratch, mark.object.clone(), inode.attributes.mtime)?;
+                folder.link(name, &stub.file)?;
+                return Ok(stub);
+            }
+            (None, FileType::Symlink) => New::Link(&inode.target),
+            (None, kind) => New::Node(kind.as_raw_mode(), inode.device),
+        };
+        folder.make(name, new, Creator::ROOT)?;
+        self.child(folder, name)
     }
 
     /// A stub without a name, as if the folder's owner had created it there.

@@ -6,9 +6,10 @@ use anyhow::Result;
 
 use crate::heirs::Unprotected;
 use crate::ledger::BATCH;
-use crate::mark::{Mark, State, Time, state_of};
+use crate::mark::{Mark, State, state_of};
 use crate::migrate::STUB_BYTES;
 use crate::space::{BATCH_MAX, Candidate};
+use crate::usage::Usage;
 use crate::volume::Volume;
 use crate::walk::Visit;
 
@@ -51,6 +52,7 @@ impl Volume {
             };
             let state = state_of(mark.as_ref(), &entry.found.meta);
             if let Some(Mark { object, .. }) = mark
+                && !self.follower.is_active()
                 && !self.ledger.is_held(&object, id)?
             {
                 // An inherited version may have expired before its heir came.
@@ -94,7 +96,7 @@ impl Volume {
             .settings
             .migrate_after
             .map(|age| age.as_millis() as u64);
-        let cutoff = age.map(|age| Time::from_ms(self.clock.now_ms().saturating_sub(age)));
+        let cutoff = age.map(|age| self.clock.now_ms().saturating_sub(age));
         let mut cold = Vec::new();
         let release = |cold: &mut Vec<Candidate>| {
             if let Err(error) = self.release(&std::mem::take(cold)) {
@@ -107,10 +109,17 @@ impl Volume {
                 self.find_pending(&entry)?;
             }
             if state == State::Migrated && entry.is_pinned() {
-                self.recalls.send(id)?;
+                self.recalls.add(id, None);
             }
             let has_leftovers = state == State::Migrated && meta.allocated > STUB_BYTES;
-            if has_leftovers || cutoff.is_some_and(|cutoff| meta.used() < cutoff) {
+            let is_unused = |cutoff_ms| {
+                let usage = Usage::read(&entry.found.file, meta);
+                // A file that was just copied in may have any mtime.
+                let is_new =
+                    state == State::Resident && usage.ctime(meta, meta.mtime).ms() >= cutoff_ms;
+                usage.last_ms(meta) < cutoff_ms && !is_new
+            };
+            if has_leftovers || cutoff.is_some_and(is_unused) {
                 cold.extend(Candidate::of(&entry));
             }
             if cold.len() >= BATCH_MAX {

@@ -3,7 +3,6 @@
 use std::collections::HashSet;
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::mpsc::SyncSender;
 use std::sync::{Arc, OnceLock};
 
 use anyhow::{Result, ensure};
@@ -16,13 +15,16 @@ use crate::cluster::Cluster;
 use crate::config::{Config, Settings};
 use crate::file::Files;
 use crate::filesystem::{FileId, FileSystem};
+use crate::follower::Follower;
 use crate::heirs::Vacancies;
 use crate::import::Importer;
 use crate::ledger::Ledger;
 use crate::metrics::Metrics;
 use crate::nodes::Nodes;
 use crate::pending::Pending;
+use crate::recalls::Recalls;
 use crate::space::Space;
+use crate::stream::frames::Frames;
 
 /// An attribute of the volume's own folder: the epoch of the server that has taken over, as text.
 const SUCCESSOR: &str = "trusted.enfilade.successor";
@@ -65,8 +67,9 @@ pub(crate) struct Volume {
     pub(crate) cataloguing: Mutex<()>,
     /// Held while a recovery uses the staging folder.
     pub(crate) recovering: Mutex<()>,
-    /// Files to recall in the background.
-    pub(crate) recalls: SyncSender<FileId>,
+    pub(crate) recalls: Recalls,
+    pub(crate) frames: Frames,
+    pub(crate) follower: Follower,
     /// The error of the last request for the bucket's changes.
     pub(crate) fault: Mutex<Option<String>>,
     pub(crate) is_detaching: AtomicBool,
@@ -79,7 +82,6 @@ impl Volume {
         (config, settings): (Config, Settings),
         filesystem: Arc<dyn FileSystem>,
         cluster: Cluster,
-        recalls: SyncSender<FileId>,
     ) -> Result<Self> {
         let backing = Backing::new(filesystem)?;
         let clock = Arc::clone(&cluster.clock);
@@ -90,6 +92,9 @@ impl Volume {
             pending: Pending::new(Arc::clone(&clock), settings.idle, settings.max_delay),
             metrics: Metrics::new(&config.bucket)?,
             is_fenced: AtomicBool::new(successor > Some(config.epoch)),
+            recalls: Recalls::default(),
+            frames: Frames::default(),
+            follower: Follower::new(config.follows),
             files: Files::default(),
             nodes: Nodes::default(),
             vacancies: Vacancies::default(),
@@ -107,7 +112,6 @@ impl Volume {
             backing,
             cluster,
             clock,
-            recalls,
         })
     }
 
@@ -176,6 +180,13 @@ impl Volume {
         if let Some(notifier) = self.notifier.get() {
             // It fails if the kernel does not know the folder.
             let _ = notifier.inval_entry(self.backing.node(place.folder.inode), &place.name);
+        }
+    }
+
+    /// Makes the kernel ask for an inode's attributes again.
+    pub(crate) fn invalidate_attributes(&self, id: FileId) {
+        if let Some(notifier) = self.notifier.get() {
+            let _ = notifier.inval_inode(self.backing.node(id.inode), -1, 0);
         }
     }
 

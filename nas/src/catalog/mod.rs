@@ -3,6 +3,7 @@
 //! A catalog is a sequence of records. They are compressed in blocks, which are stored in chunks.
 //! An index tells which blocks have a folder's names. The manifest is written last.
 
+mod folders;
 mod read;
 mod retention;
 mod write;
@@ -13,7 +14,8 @@ use anyhow::Result;
 use rustix::fs::FileType;
 use serde::{Deserialize, Serialize};
 
-pub(crate) use self::read::{Catalog, Manifests, Tree};
+pub(crate) use self::folders::Entries;
+pub(crate) use self::read::{Catalog, Listed, Manifests, Tree};
 use crate::backing::Attributes;
 use crate::filesystem::FileId;
 use crate::mark::Mark;
@@ -91,6 +93,12 @@ pub(crate) struct Manifest {
     index: Option<String>,
     /// The SHA-256 of each chunk.
     chunks: Vec<String>,
+    /// The same for the parts with the origins of the writer's replicas.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) origins: Vec<String>,
+    /// The bucket that it was written to, if that is another one. Its object's origin tells.
+    #[serde(skip)]
+    pub(crate) site: Option<String>,
 }
 
 impl Manifest {
@@ -112,6 +120,10 @@ pub(crate) struct Block {
 
 fn chunk_name(index: usize) -> String {
     format!("{index:06}")
+}
+
+fn origins_name(index: usize) -> String {
+    format!("aliases-{index:06}")
 }
 
 pub(crate) fn decode_index(bytes: &[u8]) -> Result<Vec<Block>> {

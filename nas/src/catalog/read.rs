@@ -12,9 +12,12 @@ use parking_lot::Mutex;
 use sha2::{Digest as _, Sha256};
 
 use super::{Block, CHUNK_MAX, INDEX, Inode, MANIFEST, Manifest, PREFIX, ROOT_RECORD, Record};
-use super::{chunk_name, decode, decode_index};
+use super::{chunk_name, decode, decode_index, origins_name};
+use crate::bug::Bug;
 use crate::cluster::Cluster;
 use crate::config::FORMAT;
+use crate::ledger::Row;
+use crate::sites::{Origin, decode_origins};
 
 /// The manifests that were read, by their ETag.
 #[derive(Default)]
@@ -108,7 +111,14 @@ impl Cluster {
         if let Some(manifest) = cached {
             return Ok(Catalog { listed, manifest });
         }
-        let manifest: Manifest = serde_json::from_slice(&self.read_part(&listed, MANIFEST, None)?)?;
+        let entry = listed.entry(MANIFEST).context("it has no manifest")?;
+        // Before the read, which fails if the version has gone meanwhile.
+        let origin = Origin::of(&self.metadata(&self.object_of(entry))?);
+        let bytes = self.read_part(&listed, MANIFEST, None)?;
+        let mut manifest: Manifest = serde_json::from_slice(&bytes)?;
+        manifest.site = origin
+            .filter(|it| it.is_replica && !Bug::TrustsForeignIds.is_injected())
+            .map(|it| it.bucket);
         ensure!(
             manifest.format == FORMAT,
             "it is from a newer release: upgrade enfilade"
@@ -131,6 +141,19 @@ impl Catalog {
             decode(&cluster.read_checked(part, hash)?, visit)?;
         }
         Ok(())
+    }
+
+    /// Whether all parts that a restore reads are there. Replication keeps no order between them.
+    pub(crate) fn has_arrived(&self) -> bool {
+        let chunks = (0..self.manifest.chunks.len()).map(chunk_name);
+        let mut parts = chunks.chain((0..self.manifest.origins.len()).map(origins_name));
+        parts.all(|part| self.listed.entry(&part).is_some())
+    }
+
+    /// One of the parts with origins.
+    pub(crate) fn origins(&self, cluster: &Cluster, index: usize) -> Result<Vec<Row<Origin>>> {
+        let part = (&self.listed, &*origins_name(index), None);
+        decode_origins(&cluster.read_checked(part, &self.manifest.origins[index])?)
     }
 
     /// Prepares to read parts of the tree.

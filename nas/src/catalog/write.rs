@@ -8,17 +8,22 @@ use anyhow::{Context as _, Result, bail};
 use http::HeaderMap;
 use sha2::{Digest as _, Sha256};
 
-use super::{Block, INDEX, Inode, MANIFEST, Manifest, PREFIX, ROOT_RECORD, Record, chunk_name};
+use super::{Block, INDEX, Inode, MANIFEST, Manifest, PREFIX, ROOT_RECORD, Record};
+use super::{chunk_name, origins_name};
 use crate::backing::{Attributes, Found, Place};
 use crate::config::FORMAT;
 use crate::filesystem::{FileId, unless_gone};
 use crate::heirs::{self, Unprotected};
 use crate::mark::{Mark, State, state_of};
+use crate::sites::ORIGINS;
 use crate::volume::Volume;
 
 /// The bytes of records after which a block ends, and a chunk.
 const BLOCK: usize = if cfg!(test) { 300 } else { 256 << 10 };
 const CHUNK: usize = if cfg!(test) { 2000 } else { 8 << 20 };
+
+/// The origins in one part.
+const ORIGINS_MAX: usize = if cfg!(test) { 1 } else { 50_000 };
 
 /// A catalog is given up if names still change after so many rounds of revisits.
 const ROUNDS_MAX: usize = 10_000;
@@ -86,6 +91,26 @@ impl Writer<'_> {
         self.chunks.push(hash);
         self.chunk_len = 0;
         Ok(())
+    }
+
+    /// Writes the origins of the versions that began at another site. Returns the parts' hashes.
+    fn put_origins(&self) -> Result<Vec<String>> {
+        let mut hashes = Vec::new();
+        let mut rows = Vec::new();
+        let mut put = |rows: &mut Vec<_>| {
+            let part = zstd::bulk::compress(&postcard::to_stdvec(&take(rows))?, 3)?;
+            hashes.push(self.put(&origins_name(hashes.len()), part)?);
+            anyhow::Ok(())
+        };
+        self.volume.ledger.pages(&ORIGINS, &mut |page| {
+            rows.extend(page.into_iter().filter(|(.., origin)| origin.is_replica));
+            (rows.len() >= ORIGINS_MAX)
+                .then(|| put(&mut rows))
+                .transpose()
+                .map(drop)
+        })?;
+        (!rows.is_empty()).then(|| put(&mut rows)).transpose()?;
+        Ok(hashes)
     }
 
     fn add_name(&mut self, place: &Place, found: Option<Found>) -> Result<()> {
@@ -236,6 +261,8 @@ impl Volume {
             ended_ms,
             index: Some(writer.put(INDEX, index)?),
             chunks: take(&mut writer.chunks),
+            origins: writer.put_origins()?,
+            site: None,
         };
         // After a power cut, no later catalog may lack a mark or a version that this one has.
         self.backing.sync_names(self.clock.now())?;

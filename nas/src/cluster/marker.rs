@@ -21,6 +21,9 @@ pub struct Marker {
     /// Whether the volume was detached or given up, so that a new one may take the bucket.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub ended: bool,
+    /// Whether it was written at another site.
+    #[serde(skip)]
+    pub is_replica: bool,
     /// `None` if only a catalog names the volume.
     #[serde(skip)]
     etag: Option<String>,
@@ -40,7 +43,19 @@ impl Cluster {
             "{MARKER} is from a newer release: upgrade enfilade"
         );
         let etag = Some(header(&found, "etag").unwrap_or_default().to_owned());
-        Ok(Some(Marker { etag, ..marker }))
+        let is_replica = found.contains_key(crate::sites::REPLICA);
+        Ok(Some(Marker {
+            is_replica,
+            etag,
+            ..marker
+        }))
+    }
+
+    /// The highest epoch that has written a catalog. At a replica, the marker may be older.
+    pub fn catalog_epoch(&self) -> Result<u32> {
+        let all = self.catalogs()?.into_iter();
+        let epochs = all.filter_map(|listed| listed.name.split_once('-')?.0.parse().ok());
+        Ok(epochs.max().unwrap_or(0))
     }
 
     fn marker_of_catalog(&self) -> Result<Option<Marker>> {
@@ -54,6 +69,7 @@ impl Cluster {
             volume: manifest.volume,
             epoch: manifest.epoch,
             ended: false,
+            is_replica: manifest.site.is_some(),
             etag: None,
         }))
     }
@@ -65,6 +81,7 @@ impl Cluster {
             volume: self.volume,
             epoch,
             ended: false,
+            is_replica: false,
             etag: former.and_then(|former| former.etag.clone()),
         };
         match former == Some(&marker) && marker.etag.is_some() {

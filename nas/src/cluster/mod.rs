@@ -46,6 +46,13 @@ pub(crate) struct Changes {
     pub(crate) positions: Vec<Value>,
 }
 
+impl Changes {
+    /// Whether a full queue has dropped some.
+    pub(crate) fn has_gap(&self) -> bool {
+        self.positions.iter().any(|at| at["dropped"] != 0)
+    }
+}
+
 /// The error for an object that no metadata backup covers yet.
 #[derive(Debug)]
 pub(crate) struct NoBackup;
@@ -155,9 +162,10 @@ impl Cluster {
         self.call::<Value>("detach", json!({})).map(drop)
     }
 
-    /// Tells the cluster that this server runs, or that it has stopped.
-    pub(crate) fn announce(&self, stopped: bool) -> Result<()> {
-        (self.call::<Value>("presence", json!({"stopped": stopped}))).map(drop)
+    /// Tells the cluster that this server runs, or that it has stopped, and perhaps its state.
+    pub(crate) fn announce(&self, stopped: bool, state: Option<Value>) -> Result<()> {
+        let body = json!({"stopped": stopped, "state": state});
+        self.call::<Value>("presence", body).map(drop)
     }
 
     pub(crate) fn addresses(&self) -> Result<Addresses> {
@@ -231,7 +239,11 @@ impl Cluster {
 
     /// The metadata of a version that may be another client's. One with SSE-C shows none.
     pub(crate) fn metadata(&self, object: &Object) -> Result<HeaderMap> {
-        match self.bucket.head(&object.key, Some(&object.version)) {
+        self.headers_of(&object.key, &object.version)
+    }
+
+    pub(crate) fn headers_of(&self, key: &str, version: &str) -> Result<HeaderMap> {
+        match self.bucket.head(key, Some(version)) {
             Err(RemoteError::NotFound(_) | RemoteError::Rejected(_)) => Ok(HeaderMap::new()),
             other => Ok(other?),
         }

@@ -1,6 +1,6 @@
 //! The commands that act on trees.
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
@@ -9,11 +9,12 @@ use enfilade_remote::RemoteError;
 use sha2::{Digest as _, Sha256};
 
 use super::tree::Target;
-use super::{Command, Event, Health, Request, Session};
+use super::{Command, Event, Health, Owner, Request, Session};
 use crate::backing::Place;
 use crate::cluster::NoBackup;
-use crate::filesystem::FileId;
+use crate::filesystem::{FileId, sys};
 use crate::mark::{Mark, Object, State, state_of};
+use crate::usage::Usage;
 use crate::volume::{FENCED, Volume};
 use crate::walk::Visit;
 
@@ -55,6 +56,8 @@ impl Volume {
             data_age_seconds: age(self.pending.oldest_ms()),
             names_age_seconds: age(since_ms),
             unusable_keys: self.importer.unusable.lock().clone(),
+            following: self.following()?,
+            audit_drops: self.metrics.audit_drops.get(),
         })
     }
 }
@@ -72,7 +75,7 @@ impl Session<'_> {
         let volume = self.volume;
         let folder = self.folder(request.folder)?;
         ensure!(
-            !volume.is_fenced() || request.command == Command::Status,
+            !volume.is_fenced() || matches!(request.command, Command::Status | Command::Owners),
             FENCED
         );
         let path = || self.path((request.folder, request.name.clone()));
@@ -95,6 +98,7 @@ impl Session<'_> {
             Command::Pin => self.pin(&target)?,
             Command::Unpin => self.unpin(&target, folder)?,
             Command::Status => self.report.lock().volume = Some(volume.health()?),
+            Command::Owners => self.report.lock().owners = Some(BTreeMap::new()),
             Command::Sync => {
                 volume.follow(true).context("cannot list the bucket")?;
                 self.premigrate(&target, &|_| true)?;
@@ -112,22 +116,34 @@ impl Session<'_> {
         self.summarize(&target)
     }
 
+    /// Whether a file has a pin, or an expiring one.
+    fn is_held(&self, entry: &Visit) -> bool {
+        let usage = Usage::read(&entry.found.file, &entry.found.meta);
+        entry.is_pinned() || usage.pinned_ms > self.volume.clock.now_ms()
+    }
+
     fn summarize(&self, target: &Target) -> Result<()> {
+        let mut linked = HashSet::new();
         self.visit(target, &mut |entry| {
             let meta = &entry.found.meta;
             if !meta.is_file() {
                 return Ok(());
             }
             let mark = Mark::read(&entry.found.file);
-            let label = match mark.as_ref().map(|mark| state_of(mark.as_ref(), meta)) {
-                Ok(State::Resident) => "resident",
-                Ok(State::Premigrated) => "premigrated",
-                Ok(State::Migrated) => "migrated",
-                Err(_) => "damaged",
-            };
+            let label = (mark.as_ref()).map_or("damaged", |it| state_of(it.as_ref(), meta).name());
             self.count(label, meta.size);
-            if entry.is_pinned() {
+            if self.is_held(&entry) {
                 self.count("pinned", meta.size);
+            }
+            if let Some(owners) = &mut self.report.lock().owners
+                && (meta.links == 1 || linked.insert(entry.found.id))
+            {
+                let owner = owners.entry(meta.user).or_insert_with(|| Owner {
+                    name: sys::user_name(meta.user),
+                    ..Owner::default()
+                });
+                owner.total.add(meta.size);
+                owner.files.entry(label.into()).or_default().add(meta.size);
             }
             if let (Target::Entry(_), Ok(Some(Mark { object, .. }))) = (target, mark) {
                 let fields = [
@@ -154,9 +170,9 @@ impl Session<'_> {
     }
 
     fn migrate(&self, target: &Target) -> Result<()> {
-        let failed = self.premigrate(target, &|entry| !entry.is_pinned())?;
+        let failed = self.premigrate(target, &|entry| !self.is_held(entry))?;
         let wanted = |entry: &Visit| {
-            !is(entry, State::Migrated) && !entry.is_pinned() && !failed.contains(&entry.found.id)
+            !is(entry, State::Migrated) && !self.is_held(entry) && !failed.contains(&entry.found.id)
         };
         let first_wait = OnceLock::new();
         self.each_file((target, "migrate"), &wanted, &|entry| loop {

@@ -11,9 +11,9 @@ use super::tree::Target;
 use super::{Paths, Session};
 use crate::backing::{Attributes, STATE};
 use crate::fuse::mounting::set_immutable;
-use crate::heirs;
 use crate::mark::{self, State};
 use crate::volume::FENCED;
+use crate::{heirs, usage};
 
 impl Session<'_> {
     /// Recalls everything, unmounts, and only then removes what makes the folder a volume.
@@ -85,7 +85,7 @@ impl Session<'_> {
                 );
                 self.count("resident", entry.found.meta.size);
             }
-            [mark::NAME, mark::PIN, heirs::NAME]
+            [mark::NAME, mark::PIN, heirs::NAME, usage::NAME]
                 .iter()
                 .try_for_each(|name| file.set_attribute(name.as_ref(), None))?;
             Ok(())

@@ -1,6 +1,6 @@
 //! Search, with the present paths of the files in place of their keys.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::path::PathBuf;
 
 use anyhow::Result;
@@ -8,7 +8,10 @@ use serde_json::Value;
 
 use super::tree::Target;
 use super::{Event, Session};
-use crate::filesystem::FileId;
+use crate::mark::Mark;
+use crate::walk::Visit;
+
+type Content = (String, String);
 
 /// The matches that wait together for one walk.
 const MOVED_MAX: usize = 100_000;
@@ -25,24 +28,18 @@ impl Session<'_> {
             let mut page = volume.cluster.search(expression, &after)?;
             for object in page["objects"].as_array().into_iter().flatten() {
                 let key = object["key"].as_str().unwrap_or_default();
+                let etag = object["etag"].as_str().unwrap_or_default();
                 let mut holders = Vec::new();
                 for (_, tag, _) in volume.ledger.of_key(key)?.0 {
                     holders.extend(volume.holders(key, &tag)?);
                 }
-                for (found, _) in holders
-                    .iter()
-                    .filter(|it| object["etag"] == it.1.object.etag)
-                {
-                    match volume
-                        .locate(key)
-                        .is_some_and(|(_, there)| there.id == found.id)
-                    {
-                        true if PathBuf::from(key).starts_with(&top) => {
-                            self.emit(key.into(), object.clone())?
-                        }
-                        true => {}
-                        false => drop(moved.insert(found.id, object.clone())),
-                    }
+                holders.retain(|(_, mark)| mark.object.etag == etag);
+                let there = volume.locate(key).map(|(_, found)| found.id);
+                // A follower's ledger does not know the files of a version.
+                if volume.follower.is_active() || holders.iter().any(|it| Some(it.0.id) != there) {
+                    moved.insert((key.to_owned(), etag.to_owned()), object.clone());
+                } else if !holders.is_empty() && PathBuf::from(key).starts_with(&top) {
+                    self.emit(key.into(), object.clone())?;
                 }
             }
             after = page["next"].take();
@@ -60,12 +57,16 @@ impl Session<'_> {
         self.send(Event::Match(path.into(), object))
     }
 
-    /// Finds renamed files by a walk.
-    fn emit_moved(&self, target: &Target, moved: &mut HashMap<FileId, Value>) -> Result<()> {
+    /// Finds renamed files by a walk. The matches are given by their key and their ETag.
+    fn emit_moved(&self, target: &Target, moved: &mut HashMap<Content, Value>) -> Result<()> {
         if !moved.is_empty() {
-            self.visit(target, &mut |entry| match moved.remove(&entry.found.id) {
-                Some(object) => self.emit(entry.path, object),
-                None => Ok(()),
+            let mut linked = HashSet::new();
+            self.visit(target, &mut |Visit { found, path, .. }| {
+                let mark = Mark::read(&found.file).ok().flatten();
+                match mark.and_then(|it| moved.get(&(it.object.key, it.object.etag))) {
+                    Some(object) if linked.insert(found.id) => self.emit(path, object.clone()),
+                    _ => Ok(()),
+                }
             })?;
         }
         moved.clear();

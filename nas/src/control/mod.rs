@@ -25,6 +25,7 @@ use serde::{Deserialize, Serialize};
 use crate::backing::STATE;
 use crate::daemon::Stopper;
 use crate::filesystem::{linux, unless_gone};
+pub use crate::follower::Following;
 use crate::fuse::BACKING_ATTRIBUTE;
 use crate::history::PathState;
 use crate::volume::Volume;
@@ -46,6 +47,8 @@ pub enum Command {
     Unpin,
     /// Counts the files by state.
     Status,
+    /// The same for each owner.
+    Owners,
     /// Lists the bucket, uploads all files and writes a catalog.
     Sync,
     /// Verifies the objects of the files, and with `true` all their bytes.
@@ -92,6 +95,25 @@ pub struct Count {
     pub bytes: u64,
 }
 
+/// The files of one user.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct Owner {
+    /// The user's name, if this server knows it.
+    pub name: Option<String>,
+    /// All of them.
+    pub total: Count,
+    /// By their state.
+    pub files: BTreeMap<String, Count>,
+}
+
+impl Count {
+    /// Counts a file.
+    pub const fn add(&mut self, bytes: u64) {
+        self.files += 1;
+        self.bytes = self.bytes.saturating_add(bytes);
+    }
+}
+
 /// A message of a running command.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Event {
@@ -116,6 +138,9 @@ enum Message {
 pub struct Report {
     /// The files by their state or outcome.
     pub files: BTreeMap<String, Count>,
+    /// The same for each owner, by user id. A file with several names counts once.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub owners: Option<BTreeMap<u32, Owner>>,
     /// The key and the version of a single file's last upload.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub object: Option<BTreeMap<String, String>>,
@@ -165,6 +190,12 @@ pub struct Health {
     pub names_age_seconds: u64,
     /// Keys that have no file, with the reason.
     pub unusable_keys: BTreeMap<String, String>,
+    /// How far a read-only volume has followed the bucket's writer.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub following: Option<Following>,
+    /// The events that the access log has lost since the mount.
+    #[serde(default)]
+    pub audit_drops: u64,
 }
 
 /// The path of the socket through an open folder, because an address has at most 108 bytes.
@@ -299,8 +330,7 @@ impl Session<'_> {
 
     fn count(&self, label: &str, bytes: u64) {
         let mut report = self.report.lock();
-        let count = report.files.entry(label.to_owned()).or_default();
-        (count.files, count.bytes) = (count.files + 1, count.bytes + bytes);
+        report.files.entry(label.to_owned()).or_default().add(bytes);
     }
 }
 

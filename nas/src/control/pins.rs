@@ -10,6 +10,7 @@ use super::tree::Target;
 use crate::filesystem::FileId;
 use crate::mark::{Mark, PIN};
 use crate::space::Candidate;
+use crate::usage::Usage;
 use crate::walk::{Visit, has_pin};
 
 impl Session<'_> {
@@ -69,9 +70,12 @@ impl Session<'_> {
         // A migration that has begun ends first, so that the recall finds its stub.
         let active = self.volume.files.get(id);
         let _transition = active.transition.lock();
-        backing
-            .holder(id, &file)
-            .set_attribute(PIN.as_ref(), value)?;
+        let open = active.state.lock();
+        if file.stat()?.is_file() {
+            Usage::keep_ctime(&file);
+        }
+        (backing.holder(id, &file)).set_attribute(PIN.as_ref(), value)?;
+        drop(open);
         self.volume.changed();
         Ok(file.sync()?)
     }
@@ -108,12 +112,14 @@ impl Session<'_> {
         if let Target::Tree(top) = target {
             self.set_pin(*top, false)?;
         }
-        self.visit(
-            target,
-            &mut |Visit { found, .. }| match has_pin(&found.file) {
+        self.visit(target, &mut |Visit { found, .. }| {
+            if found.meta.is_file() {
+                self.volume.end_pin((found.id, &found.file))?;
+            }
+            match has_pin(&found.file) {
                 true => self.set_pin(found.id, false),
                 false => Ok(()),
-            },
-        )
+            }
+        })
     }
 }

@@ -56,11 +56,6 @@ impl Stat {
     pub(crate) const fn is_symlink(&self) -> bool {
         matches!(FileType::from_raw_mode(self.mode), FileType::Symlink)
     }
-
-    /// The last read or write.
-    pub(crate) fn used(&self) -> Time {
-        self.atime.max(self.mtime)
-    }
 }
 
 /// The user on whose behalf a file is created.

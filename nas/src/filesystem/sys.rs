@@ -2,12 +2,14 @@
 
 #![expect(
     unsafe_code,
-    reason = "file handles, leases, loop devices and per-thread identities"
+    reason = "file handles, leases, loop devices, user names and per-thread identities"
 )]
 
 use std::cell::Cell;
+use std::ffi::CStr;
 use std::fs::File;
 use std::io;
+use std::mem::MaybeUninit;
 use std::os::fd::{AsRawFd as _, FromRawFd as _};
 
 use rustix::fs::OFlags;
@@ -144,4 +146,25 @@ pub(crate) fn attach_loop(image: &File) -> io::Result<(String, File)> {
     // SAFETY: the kernel only reads the structure, which has its full size.
     check(unsafe { libc::ioctl(device.as_raw_fd(), LOOP_CONFIGURE as _, words.as_ptr()) })?;
     Ok((path, device))
+}
+
+/// The name of a user, from this machine's name services.
+pub(crate) fn user_name(user: u32) -> Option<String> {
+    let mut entry = MaybeUninit::<libc::passwd>::uninit();
+    let mut texts = vec![0; 16 << 10];
+    let mut found = std::ptr::null_mut();
+    let len = texts.len();
+    // SAFETY: the buffers have the sizes that the call is told.
+    unsafe {
+        libc::getpwuid_r(
+            user,
+            entry.as_mut_ptr(),
+            texts.as_mut_ptr(),
+            len,
+            &raw mut found,
+        )
+    };
+    // SAFETY: a result points to the filled entry, whose name is a string in `texts`.
+    let name = unsafe { CStr::from_ptr(found.as_ref()?.pw_name) };
+    Some(name.to_string_lossy().into_owned())
 }

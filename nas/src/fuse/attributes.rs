@@ -10,8 +10,11 @@ use rustix::fs::XattrFlags;
 use rustix::io::Errno;
 
 use super::Mount;
+use super::access::{Access, Caller};
 use crate::filesystem::{FileId, Handle, Stat, linux};
 use crate::mark::{self, Mark, State, Time};
+use crate::usage::Usage;
+use crate::{headroom, owner};
 
 /// Any path of a mount has this attribute. It gives root the path of the backing folder.
 pub(crate) const BACKING_ATTRIBUTE: &str = "trusted.enfilade.backing";
@@ -102,6 +105,8 @@ impl Mount {
             .then(|| backing.holder(id, file).stat())
             .transpose()?;
         let rights = root.as_ref().unwrap_or(&meta);
+        let mtime = stub.as_ref().map_or(meta.mtime, |mark| mark.mtime);
+        let usage = meta.is_file().then(|| Usage::read(file, &meta));
         Ok(FileAttr {
             ino: backing.node(id.inode),
             size: meta.size,
@@ -111,8 +116,8 @@ impl Mount {
                 meta.allocated / 512
             },
             atime: meta.atime.into(),
-            mtime: stub.map_or(meta.mtime, |mark| mark.mtime).into(),
-            ctime: meta.ctime.into(),
+            mtime: mtime.into(),
+            ctime: usage.map_or(meta.ctime, |it| it.ctime(&meta, mtime)).into(),
             crtime: UNIX_EPOCH,
             kind: kind(meta.mode),
             perm: (rights.mode & 0o7777) as u16,
@@ -126,10 +131,19 @@ impl Mount {
     }
 
     pub(super) fn change(&self, node: INodeNo, change: &Change) -> io::Result<()> {
-        let (volume, (id, file)) = (&self.volume, self.reach(node)?);
-        let holder = volume.backing.holder(id, &file);
-        volume.check_fence()?;
-        volume.changed();
+        let (id, file) = self.reach(node)?;
+        self.volume.check_fence()?;
+        self.volume.changed();
+        (self.volume).visibly((id, &file), || self.apply((id, &file), change))?;
+        match node {
+            INodeNo::ROOT => self.volume.backing.mirror_root(),
+            _ => Ok(()),
+        }
+    }
+
+    fn apply(&self, (id, file): (FileId, &Handle), change: &Change) -> io::Result<()> {
+        let volume = &self.volume;
+        let holder = volume.backing.holder(id, file);
         if let Some(size) = change.size {
             volume.resize(id, size, &|| self.recall_under_lock(id))?;
         }
@@ -146,8 +160,9 @@ impl Mount {
             let active = volume.files.get(id);
             let _open = active.state.lock();
             file.set_times(change.atime.map(time), change.mtime.map(time))?;
-            if let Some(mtime) = change.mtime.filter(|_| node != INodeNo::ROOT)
-                && let Ok(Some(stub)) = Mark::of_stub(&file)
+            let meta = file.stat()?;
+            if let Some(mtime) = change.mtime.filter(|_| meta.is_file())
+                && let Ok(Some(stub)) = Mark::of_stub(file)
             {
                 let is_now = mtime == TimeOrNow::Now;
                 let mtime = if is_now {
@@ -155,20 +170,22 @@ impl Mount {
                 } else {
                     time(mtime)
                 };
-                Mark { mtime, ..stub }.write(&file)?;
+                Mark { mtime, ..stub }.write(file)?;
+            }
+            if change.atime.is_some() && meta.is_file() {
+                Usage::note_atime(file, meta.atime);
             }
         }
-        if node == INodeNo::ROOT {
-            volume.backing.mirror_root()
-        } else {
-            Ok(())
-        }
+        Ok(())
     }
 
     pub(super) fn attribute(&self, node: INodeNo, name: &OsStr) -> io::Result<Vec<u8>> {
         let (backing, (id, file)) = (&self.volume.backing, self.reach(node)?);
         if name == BACKING_ATTRIBUTE {
             return Ok(self.backing_path.clone().into_os_string().into_vec());
+        }
+        if let Some(name) = owner::Name::of(name) {
+            return Ok(self.volume.answer((id, &file), name)?.into());
         }
         let mut value = backing
             .holder(id, &file)
@@ -197,29 +214,54 @@ impl Mount {
     /// Sets an attribute to a value, with the flags of `setxattr`, or removes it.
     pub(super) fn set_attribute(
         &self,
-        node: INodeNo,
-        name: &OsStr,
+        caller: Caller,
+        (node, name): (INodeNo, &OsStr),
         value: Option<(&[u8], i32)>,
     ) -> io::Result<()> {
-        let (backing, (id, file)) = (&self.volume.backing, self.reach(node)?);
-        let holder = linux::link(linux::file(backing.holder(id, &file)));
-        self.volume.check_fence()?;
-        match value {
-            _ if is_private(name) => return Err(Errno::PERM.into()),
-            None => rustix::fs::removexattr(holder, name)?,
-            Some((value, flags)) => {
-                // A copy of a stub would otherwise seem offline for good.
-                let online = (name == DOS_FLAGS).then(|| with_offline_flag(value.to_vec(), false));
-                let flags = XattrFlags::from_bits_retain(flags as u32);
-                rustix::fs::setxattr(holder, name, online.as_deref().unwrap_or(value), flags)?;
-            }
+        let (volume, (id, file)) = (&self.volume, self.reach(node)?);
+        if let Some(request) = owner::Name::of(name) {
+            let value = value.map(|(value, _)| value);
+            return volume.take_request((id, &file), (request, value), caller.0);
         }
-        self.volume.changed();
-        if node == INodeNo::ROOT {
-            backing.mirror_root()
-        } else {
-            Ok(())
+        volume.check_fence()?;
+        if is_private(name) {
+            return Err(Errno::PERM.into());
         }
+        let holder = volume.backing.holder(id, &file);
+        volume.visibly((id, &file), || match value {
+            None => Ok(rustix::fs::removexattr(
+                linux::link(linux::file(holder)),
+                name,
+            )?),
+            Some(value) => self.store_attribute((id, holder), name, value),
+        })?;
+        volume.changed();
+        self.log(caller, Access::Attribute(node, name));
+        match node {
+            INodeNo::ROOT => volume.backing.mirror_root(),
+            _ => Ok(()),
+        }
+    }
+
+    fn store_attribute(
+        &self,
+        (id, file): (FileId, &Handle),
+        name: &OsStr,
+        (value, flags): (&[u8], i32),
+    ) -> io::Result<()> {
+        // A copy of a stub would otherwise seem offline for good.
+        let online = (name == DOS_FLAGS).then(|| with_offline_flag(value.to_vec(), false));
+        let value = online.as_deref().unwrap_or(value);
+        let flags = XattrFlags::from_bits_retain(flags as u32);
+        let path = linux::link(linux::file(file));
+        let set = || Ok(rustix::fs::setxattr(&path, name, value, flags)?);
+        let grows = |old: Option<Vec<u8>>| old.is_none_or(|old| old.len() < value.len());
+        if self.is_xfs || !file.stat()?.is_file() || !grows(file.attribute(name)?) {
+            return set();
+        }
+        let active = self.volume.files.get(id);
+        let _open = active.state.lock();
+        headroom::leaving(file, (name.len() + value.len(), headroom::BYTES), set)
     }
 }
 

@@ -12,6 +12,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
 use std::time::Duration;
 
+use bytes::Bytes;
 use fuser::{BackingId, FileHandle, FopenFlags, OpenAccMode, OpenFlags, ReplyData};
 use rustix::fs::SeekFrom;
 use rustix::io::Errno;
@@ -26,6 +27,10 @@ use crate::volume::Volume;
 
 /// A recall under a file's lock tests this often whether its folder is locked for this long.
 const PROBE: Duration = Duration::from_secs(1);
+
+/// A read waits for a running recall that is at most so many bytes away, and for this long.
+const NEAR: u64 = 16 << 20;
+const NEAR_WAIT: Duration = Duration::from_secs(10);
 
 /// Without `FOPEN_KEEP_CACHE`: writes with passthrough leave stale pages in the cache of the node.
 pub(super) const FLAGS: FopenFlags = FopenFlags::empty();
@@ -93,7 +98,13 @@ impl Mount {
             let emptied = self.empty(id, user);
             emptied.inspect_err(|_| self.volume.close(&opened))?;
         }
-        let passthrough = opened.active.state.lock().passthrough.clone();
+        let open = opened.active.state.lock();
+        let (passthrough, stream) = (open.passthrough.clone(), open.stream.clone());
+        drop(open);
+        if flags.acc_mode() != OpenAccMode::O_WRONLY {
+            self.volume.note_open(&opened, user);
+            stream.inspect(|it| self.volume.follow_frames(&self.routes, id, Arc::clone(it)));
+        }
         let number = self.next_handle.fetch_add(1, Relaxed);
         self.handles.write().insert(number, opened);
         Ok((FileHandle(number), passthrough))
@@ -101,21 +112,25 @@ impl Mount {
 
     fn empty(&self, id: FileId, user: u32) -> io::Result<()> {
         let volume = &self.volume;
+        let file = volume.reopen(id, rustix::fs::OFlags::PATH)?;
         volume.resize(id, 0, &|| recall(volume, id))?;
         volume.changed();
         // The daemon's own truncation keeps the set-id bits, which a user's clears.
-        let file = volume.reopen(id, rustix::fs::OFlags::PATH)?;
         let mode = file.stat()?.mode;
         let cleared = mode & if mode & 0o010 == 0 { 0o4000 } else { 0o6000 };
         match user != 0 && cleared != 0 {
-            true => file.set_mode(mode & !cleared),
+            true => volume.visibly((id, &file), || file.set_mode(mode & !cleared)),
             false => Ok(()),
         }
     }
 
     pub(super) fn close(&self, handle: FileHandle) {
         let opened = self.handles.write().remove(&handle.0);
-        opened.inspect(|opened| self.volume.close(opened));
+        if let Some(opened) = opened {
+            let stream = opened.active.state.lock().stream.clone();
+            stream.inspect(|stream| stream.close(Some(handle.0)));
+            self.volume.close(&opened);
+        }
     }
 
     /// The descriptor of an open file, and its stream if it is a stub.
@@ -130,13 +145,51 @@ impl Mount {
         let read = |file| read_local(linux::file(&file), offset, size);
         respond!(reply, self.source(handle), (file, stream) => match stream {
             None => respond!(reply, read(file), data => reply.data(&data)),
-            Some(stream) => self.read_stub(&stream, offset, size, reply),
+            Some(stream) => self.reply(stream.read((&self.routes, handle.0), offset, size), reply),
         });
     }
 
-    fn read_stub(&self, stream: &Stream, offset: u64, size: u32, reply: ReplyData) {
+    /// Whether a running recall has this part of a file, or is about to.
+    pub(super) fn is_being_recalled(&self, handle: FileHandle, offset: u64) -> bool {
+        let is_near = |opened: Opened| {
+            let recalled = *opened.active.recalled.lock();
+            recalled.is_some_and(|bytes| offset < bytes + NEAR)
+        };
+        self.handle(handle).is_ok_and(is_near)
+    }
+
+    /// Reads what a recall writes, so that the file is not downloaded twice.
+    pub(super) fn read_behind_recall(
+        &self,
+        handle: FileHandle,
+        offset: u64,
+        size: u32,
+        reply: ReplyData,
+    ) {
+        let (Ok(Opened { active, .. }), Ok((file, Some(stream)))) =
+            (self.handle(handle), self.source(handle))
+        else {
+            return self.read(handle, offset, size, reply);
+        };
+        let end = stream.object.size.min(offset + u64::from(size));
+        let mut recalled = active.recalled.lock();
+        let is_behind = |recalled: &mut Option<u64>| recalled.is_some_and(|bytes| bytes < end);
+        (active.has_advanced).wait_while_for(&mut recalled, is_behind, NEAR_WAIT);
+        let data = recalled.filter(|bytes| *bytes >= end);
+        let data = data.map(|_| read_local(linux::file(&file), offset, size));
+        drop(recalled);
+        match data {
+            Some(data) => respond!(reply, data, data => reply.data(&data)),
+            None => self.read(handle, offset, size, reply),
+        }
+    }
+
+    fn reply(
+        &self,
+        read: impl Future<Output = Result<Bytes, String>> + Send + 'static,
+        reply: ReplyData,
+    ) {
         let volume = Arc::clone(&self.volume);
-        let read = stream.read(&self.routes, offset, size);
         self.routes.runtime.spawn(async move {
             match read.await {
                 Ok(data) => {

@@ -3,6 +3,7 @@
 //! The kernel checks permissions and keeps the locks. A request that may wait for the cluster or
 //! for space gets its own thread.
 
+mod access;
 mod attributes;
 mod data;
 pub(crate) mod mounting;
@@ -26,9 +27,11 @@ use fuser::{
 use parking_lot::RwLock;
 use rustix::fs::OFlags;
 
+use self::access::{Access, Caller};
 use self::attributes::Change;
 pub(crate) use self::attributes::{BACKING_ATTRIBUTE, with_offline_flag};
 use self::tree::Entry;
+use crate::audit::Audit;
 use crate::cluster::routes::Routes;
 use crate::file::Opened;
 use crate::filesystem::{Creator, FileId, Handle, New, linux};
@@ -44,17 +47,26 @@ struct Mount {
     volume: Arc<Volume>,
     routes: Arc<Routes>,
     backing_path: PathBuf,
+    /// XFS does not limit the size of a file's attributes together.
+    is_xfs: bool,
+    audit: Option<Arc<Audit>>,
     handles: RwLock<HashMap<u64, Opened>>,
     next_handle: AtomicU64,
     has_passthrough: AtomicBool,
 }
 
 impl Overlay {
-    pub(crate) fn new(volume: Arc<Volume>, routes: Arc<Routes>, backing_path: PathBuf) -> Self {
+    pub(crate) fn new(
+        (volume, routes): (Arc<Volume>, Arc<Routes>),
+        backing_path: PathBuf,
+        audit: Option<Arc<Audit>>,
+    ) -> Self {
         Self(Arc::new(Mount {
             volume,
             routes,
+            is_xfs: matches!(linux::is_xfs(&backing_path), Ok(Some(true))),
             backing_path,
+            audit,
             handles: RwLock::default(),
             next_handle: AtomicU64::new(1),
             has_passthrough: AtomicBool::new(false),
@@ -178,7 +190,7 @@ impl Filesystem for Overlay {
 
     fn setattr(
         &self,
-        _: &Request,
+        request: &Request,
         node: INodeNo,
         mode: Option<u32>,
         user: Option<u32>,
@@ -202,8 +214,12 @@ impl Filesystem for Overlay {
             atime,
             mtime,
         };
+        let caller = Caller::of(request);
         let apply = move |mount: &Mount| {
-            let result = mount.change(node, &change).and_then(|()| mount.stat(node));
+            let result = mount.change(node, &change).and_then(|()| {
+                mount.log(caller, Access::Change(node, &change));
+                mount.stat(node)
+            });
             respond!(reply, result, attributes => reply.attr(&TTL, &attributes));
         };
         match size {
@@ -232,7 +248,9 @@ impl Filesystem for Overlay {
         let creator = creator(request, umask);
         entry(
             reply,
-            self.0.make(parent, name, |it| it.make(name, new, creator)),
+            self.0.make(Caller::of(request), (parent, name), |it| {
+                it.make(name, new, creator)
+            }),
         );
     }
 
@@ -249,7 +267,9 @@ impl Filesystem for Overlay {
         let creator = creator(request, umask);
         entry(
             reply,
-            self.0.make(parent, name, |it| it.make(name, new, creator)),
+            self.0.make(Caller::of(request), (parent, name), |it| {
+                it.make(name, new, creator)
+            }),
         );
     }
 
@@ -265,26 +285,47 @@ impl Filesystem for Overlay {
         let creator = creator(request, 0);
         entry(
             reply,
-            self.0.make(parent, name, |it| it.make(name, new, creator)),
+            self.0.make(Caller::of(request), (parent, name), |it| {
+                it.make(name, new, creator)
+            }),
         );
     }
 
-    fn link(&self, _: &Request, node: INodeNo, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
-        let link = |folder: &Handle| folder.link(name, &self.0.reach(node)?.1);
-        entry(reply, self.0.make(parent, name, link));
+    fn link(
+        &self,
+        request: &Request,
+        node: INodeNo,
+        parent: INodeNo,
+        name: &OsStr,
+        reply: ReplyEntry,
+    ) {
+        let link = |folder: &Handle| {
+            let (id, file) = self.0.reach(node)?;
+            (self.0.volume).visibly((id, &file), || folder.link(name, &file))
+        };
+        entry(
+            reply,
+            self.0.make(Caller::of(request), (parent, name), link),
+        );
     }
 
-    fn unlink(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
-        done(reply, self.0.remove(parent, name, false));
+    fn unlink(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
+        done(
+            reply,
+            self.0.remove(Caller::of(request), (parent, name), false),
+        );
     }
 
-    fn rmdir(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
-        done(reply, self.0.remove(parent, name, true));
+    fn rmdir(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
+        done(
+            reply,
+            self.0.remove(Caller::of(request), (parent, name), true),
+        );
     }
 
     fn rename(
         &self,
-        _: &Request,
+        request: &Request,
         parent: INodeNo,
         name: &OsStr,
         new_parent: INodeNo,
@@ -294,19 +335,26 @@ impl Filesystem for Overlay {
     ) {
         done(
             reply,
-            self.0
-                .rename((parent, name), (new_parent, new_name), flags.bits()),
+            self.0.rename(
+                Caller::of(request),
+                (parent, name),
+                (new_parent, new_name),
+                flags.bits(),
+            ),
         );
     }
 
     fn open(&self, request: &Request, node: INodeNo, flags: OpenFlags, reply: ReplyOpen) {
         let writes = flags.acc_mode() != OpenAccMode::O_RDONLY;
-        let user = request.uid();
+        let caller = Caller::of(request);
         let open = move |mount: &Mount| {
-            let open = |id| mount.open(id, (flags, user), |file| reply.open_backing(file));
-            respond!(reply, mount.id(node).and_then(open), (handle, backing) => match backing {
-                Some(id) => reply.opened_passthrough(handle, data::FLAGS, &id),
-                None => reply.opened(handle, data::FLAGS),
+            let open = |id| mount.open(id, (flags, caller.0), |file| reply.open_backing(file));
+            respond!(reply, mount.id(node).and_then(open), (handle, backing) => {
+                mount.log(caller, Access::Open(node, flags));
+                match backing {
+                    Some(id) => reply.opened_passthrough(handle, data::FLAGS, &id),
+                    None => reply.opened(handle, data::FLAGS),
+                }
             });
         };
         let is_short = writes && self.0.volume.is_short_of_space();
@@ -354,7 +402,10 @@ impl Filesystem for Overlay {
         _: Option<LockOwner>,
         reply: ReplyData,
     ) {
-        self.0.read(handle, offset, size, reply);
+        match self.0.is_being_recalled(handle, offset) {
+            true => self.aside(move |mount| mount.read_behind_recall(handle, offset, size, reply)),
+            false => self.0.read(handle, offset, size, reply),
+        }
     }
 
     fn write(
@@ -497,7 +548,7 @@ impl Filesystem for Overlay {
 
     fn setxattr(
         &self,
-        _: &Request,
+        request: &Request,
         node: INodeNo,
         name: &OsStr,
         value: &[u8],
@@ -507,11 +558,16 @@ impl Filesystem for Overlay {
     ) {
         done(
             reply,
-            self.0.set_attribute(node, name, Some((value, flags))),
+            self.0
+                .set_attribute(Caller::of(request), (node, name), Some((value, flags))),
         );
     }
 
-    fn removexattr(&self, _: &Request, node: INodeNo, name: &OsStr, reply: ReplyEmpty) {
-        done(reply, self.0.set_attribute(node, name, None));
+    fn removexattr(&self, request: &Request, node: INodeNo, name: &OsStr, reply: ReplyEmpty) {
+        done(
+            reply,
+            self.0
+                .set_attribute(Caller::of(request), (node, name), None),
+        );
     }
 }

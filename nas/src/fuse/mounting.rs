@@ -8,11 +8,11 @@ use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Result, ensure};
-use rustix::fs::{IFlags, MemfdFlags};
+use rustix::fs::{IFlags, MemfdFlags, StatVfsMountFlags};
 use rustix::mount::{MountFlags, UnmountFlags};
 use sha2::{Digest as _, Sha256};
 
-use crate::filesystem::sys;
+use crate::filesystem::{linux, sys};
 use crate::volume::Volume;
 
 /// Mounts without fuser's help, which would unmount the path again when the session ends. Returns
@@ -23,10 +23,17 @@ pub(crate) fn mount(volume: &Volume, mount_point: &Path) -> Result<File> {
         "fd={},rootmode=40000,user_id=0,group_id=0,default_permissions,allow_other",
         requests.as_raw_fd()
     ))?;
-    let flags = match volume.config.read_only {
-        true => MountFlags::RDONLY,
-        false => MountFlags::empty(),
-    };
+    let backing = rustix::fs::fstatvfs(linux::file(&volume.backing.root.file))?.f_flag;
+    let mut flags = MountFlags::empty();
+    flags.set(MountFlags::RDONLY, volume.config.read_only);
+    flags.set(
+        MountFlags::NOSUID,
+        backing.contains(StatVfsMountFlags::NOSUID),
+    );
+    flags.set(
+        MountFlags::NODEV,
+        backing.contains(StatVfsMountFlags::NODEV),
+    );
     let mount = |source: &str, kind| rustix::mount::mount(source, mount_point, kind, flags, &*data);
     if volume.settings.with_uuid {
         match labelled_device(volume).and_then(|(path, _open)| Ok(mount(&path, "fuseblk")?)) {

@@ -10,6 +10,7 @@ use rustix::fs::{OFlags, RawDir, RenameFlags, SeekFrom};
 use rustix::io::Errno;
 
 use super::Mount;
+use super::access::{Access, Caller};
 use super::attributes::kind;
 use crate::backing::{Found, Place};
 use crate::filesystem::{Handle, linux};
@@ -34,7 +35,7 @@ impl Mount {
         };
         self.volume
             .nodes
-            .remember(found.id, place.filter(|_| found.meta.is_file()));
+            .remember(found.id, place.filter(|_| !found.meta.is_dir()));
         Ok(entry)
     }
 
@@ -51,6 +52,9 @@ impl Mount {
                     return Err(Errno::NOENT.into());
                 }
                 let place = Place::new(folder, name);
+                if self.volume.settings.apple_double {
+                    self.volume.prepare_fork(&place, &file)?;
+                }
                 return self.introduce(&backing.child(&file, name)?, Some(place));
             }
         };
@@ -66,22 +70,31 @@ impl Mount {
     /// Adds a name with `make`, which gets the folder.
     pub(super) fn make(
         &self,
-        parent: INodeNo,
-        name: &OsStr,
+        caller: Caller,
+        (parent, name): (INodeNo, &OsStr),
         make: impl FnOnce(&Handle) -> io::Result<()>,
     ) -> io::Result<Entry> {
         let (place, folder) = self.place(parent, name)?;
         let found = self.volume.make((&place, &folder), || make(&folder))?;
+        self.log(caller, Access::Create(&place, found.id));
         self.introduce(&found, Some(place))
     }
 
-    pub(super) fn remove(&self, parent: INodeNo, name: &OsStr, is_folder: bool) -> io::Result<()> {
+    pub(super) fn remove(
+        &self,
+        caller: Caller,
+        (parent, name): (INodeNo, &OsStr),
+        is_folder: bool,
+    ) -> io::Result<()> {
         let (place, folder) = self.place(parent, name)?;
-        self.volume.remove((&place, &folder), is_folder)
+        let id = self.volume.remove((&place, &folder), is_folder)?;
+        self.log(caller, Access::Delete(&place, id));
+        Ok(())
     }
 
     pub(super) fn rename(
         &self,
+        caller: Caller,
         (parent, name): (INodeNo, &OsStr),
         (new_parent, new_name): (INodeNo, &OsStr),
         flags: u32,
@@ -89,7 +102,18 @@ impl Mount {
         let (from, source) = self.place(parent, name)?;
         let (to, target) = self.place(new_parent, new_name)?;
         let flags = RenameFlags::from_bits_retain(flags);
-        self.volume.rename((&from, &source), (&to, &target), flags)
+        let (moved, displaced) = self
+            .volume
+            .rename((&from, &source), (&to, &target), flags)?;
+        match displaced {
+            Some(id) if flags.contains(RenameFlags::EXCHANGE) => {
+                self.log(caller, Access::Rename(&to, &from, id));
+            }
+            Some(id) => self.log(caller, Access::Delete(&to, id)),
+            None => {}
+        }
+        self.log(caller, Access::Rename(&from, &to, moved));
+        Ok(())
     }
 
     /// Adds the entries after `offset` to a reply, until that is full.

@@ -16,6 +16,7 @@ use crate::clock::Clock as _;
 use crate::cluster::bucket::{Bucket, Reply};
 use crate::cluster::{header, headers};
 use crate::mark::Object;
+use crate::sites::{ORIGINAL, REPLICA};
 
 /// Small, so that a key's versions span pages.
 const PAGE: usize = 7;
@@ -32,19 +33,68 @@ pub(crate) struct Version {
 
 #[derive(Default)]
 pub(crate) struct Objects {
+    site: &'static str,
     /// Each key's versions, from the newest.
     pub(crate) keys: BTreeMap<String, Vec<Version>>,
     pub(crate) uploads: BTreeMap<String, (HeaderMap, BTreeMap<u32, Bytes>)>,
     last_number: u64,
     /// The keys that others have written, by the number of the version.
     changes: BTreeMap<u64, String>,
+    /// The same for a follower, which hears of the writer too.
+    all_changes: BTreeMap<u64, String>,
+    last_change: u64,
     backup_ms: u64,
     pub(crate) epoch: u32,
     /// If set, the error of each write of a file.
     pub(crate) refusal: Option<RemoteError>,
 }
 
+impl Version {
+    fn origin(&self) -> Option<&str> {
+        header(&self.headers, REPLICA).or(header(&self.headers, ORIGINAL))
+    }
+
+    fn etag(&self) -> String {
+        header(&self.headers, "etag").unwrap().replace('"', "")
+    }
+}
+
 impl Objects {
+    pub(crate) fn at(site: &'static str) -> Self {
+        Self {
+            site,
+            ..Self::default()
+        }
+    }
+
+    /// Gives a key the versions that it has at another site, and perhaps its deletes.
+    pub(crate) fn replicate(&mut self, (key, from): (&str, &Self), deletes: bool, now_ms: u64) {
+        let theirs = from.keys.get(key).map_or(&[][..], |it| it);
+        let has = |all: &[Version], one: &Version| all.iter().any(|it| it.origin() == one.origin());
+        let own = self.keys.entry(key.to_owned()).or_default();
+        own.retain(|it| !deletes || has(theirs, it) || !it.headers.contains_key(REPLICA));
+        for version in theirs.iter().rev() {
+            if has(&self.keys[key], version) || version.body.is_none() && !deletes {
+                continue;
+            }
+            let mut fields = version.headers.clone();
+            fields.remove("x-amz-version-id");
+            fields.remove(ORIGINAL);
+            fields.insert(REPLICA, version.origin().unwrap().parse().unwrap());
+            // That of a large object changes.
+            if version.number.is_multiple_of(2) {
+                fields.remove("etag");
+            }
+            self.add(key, (&fields, version.body.clone()), now_ms);
+        }
+        self.note(key);
+    }
+
+    fn note(&mut self, key: &str) {
+        self.last_change += 1;
+        self.all_changes.insert(self.last_change, key.to_owned());
+    }
+
     pub(crate) fn find(&mut self, key: &str, version: Option<&str>) -> Option<&mut Version> {
         let is_it = |it: &&mut Version| version.is_none_or(|id| id == it.number.to_string());
         self.keys.get_mut(key)?.iter_mut().find(is_it)
@@ -71,11 +121,13 @@ impl Objects {
         let len = body.as_ref().map_or(0, Bytes::len);
         let own = [
             ("x-amz-version-id", number.to_string()),
-            ("etag", format!("\"e{number}\"")),
+            ("etag", format!("\"{}{number}\"", self.site)),
+            (ORIGINAL, format!("{}/{number}/{now_ms}", self.site)),
             ("content-length", len.to_string()),
         ];
         let mut headers = headers(own).unwrap();
         headers.extend(fields.clone());
+        self.note(key);
         let version = Version {
             number,
             body,
@@ -105,7 +157,7 @@ impl Objects {
                 latest: index == 0,
                 marker: it.body.is_none(),
                 len: it.body.as_ref().map_or(0, Bytes::len) as u64,
-                etag: format!("e{}", it.number),
+                etag: it.etag(),
                 modified_ms: it.modified_ms / 1000 * 1000,
                 class: String::new(),
             })
@@ -113,8 +165,16 @@ impl Objects {
     }
 }
 
-/// The bucket as the server of one epoch reaches it.
-pub(crate) struct MemoryBucket(pub(crate) Arc<World>, pub(crate) u32);
+/// The user of a bucket.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Role {
+    /// The server of this epoch.
+    Writer(u32),
+    Follower,
+    RemoteFollower,
+}
+
+pub(crate) struct MemoryBucket(pub(crate) Arc<World>, pub(crate) Role);
 
 fn missing() -> RemoteError {
     RemoteError::NotFound("it does not exist".to_owned())
@@ -125,9 +185,13 @@ impl MemoryBucket {
         let world = &self.0;
         let lost = RemoteError::Unavailable("no response".to_owned());
         let fault = world.step(Step::Request);
-        let mut objects = world.objects.lock();
+        let mut objects = match self.1 {
+            Role::RemoteFollower => world.elsewhere.lock(),
+            _ => world.objects.lock(),
+        };
+        let is_fenced = matches!(self.1, Role::Writer(epoch) if objects.epoch > epoch);
         match fault {
-            _ if objects.epoch > self.1 => Err(RemoteError::Denied("no such key".to_owned())),
+            _ if is_fenced => Err(RemoteError::Denied("no such key".to_owned())),
             None => work(&mut objects, world.now_ms()),
             Some(Fault::LostResponse) => work(&mut objects, world.now_ms()).and(Err(lost)),
             Some(_) => Err(lost),
@@ -240,7 +304,7 @@ impl Bucket for MemoryBucket {
             let (fields, parts) = objects.uploads.remove(upload).ok_or_else(missing)?;
             let parts = Vec::from_iter(etags.iter().map(|it| &parts[&it.parse().unwrap()][..]));
             let response = objects.add(key, (&fields, Some(parts.concat().into())), now_ms);
-            Ok((response, format!("e{}", objects.last_number)))
+            Ok((response, objects.keys[key][0].etag()))
         })
     }
 
@@ -260,7 +324,10 @@ impl Bucket for MemoryBucket {
                 }
                 return Ok(response);
             }
-            let changes = &mut objects.changes;
+            let changes = match self.1 {
+                Role::Writer(_) => &mut objects.changes,
+                _ => &mut objects.all_changes,
+            };
             let done = &body["acknowledge"][0]["sequence"];
             changes.retain(|number, _| Some(*number) > done.as_u64());
             let last = changes.keys().last();

@@ -1,18 +1,21 @@
 //! The invariants after any step, read from the disk and the bucket without the volume.
 
 use std::collections::BTreeMap;
+use std::ffi::{OsStr, OsString};
 
 use anyhow::{Result, bail, ensure};
 use bytes::Bytes;
+use parking_lot::Mutex;
 
+use super::bucket::Objects;
 use super::clients::Clients;
 use super::filesystem::{MemoryFileSystem, TOP};
-use super::world::World;
 use crate::backing::STATE;
 use crate::catalog::Record;
 use crate::clock::Clock as _;
 use crate::filesystem::Stat;
-use crate::mark::{Mark, State};
+use crate::mark::{Mark, State, Time};
+use crate::usage::{self, Usage};
 
 pub(crate) struct File {
     /// Its content; `None` for a stub without its version.
@@ -20,19 +23,25 @@ pub(crate) struct File {
     pub(crate) state: State,
     pub(crate) mark: Option<Mark>,
     pub(crate) stat: Stat,
+    /// The ctime that clients see.
+    pub(crate) ctime: Time,
+    /// Whether other users can reach and read it.
+    pub(crate) is_public: bool,
 }
 
 pub(crate) type Tree = BTreeMap<String, File>;
 
 /// The regular files of a disk, by path.
-pub(crate) fn read_tree(world: &World, filesystem: &MemoryFileSystem) -> Tree {
+pub(crate) fn read_tree(objects: &Mutex<Objects>, filesystem: &MemoryFileSystem) -> Tree {
     let nodes = filesystem.peek(|image| image.nodes.clone());
     let mut tree = Tree::new();
-    let mut unvisited = vec![(String::new(), TOP)];
-    while let Some((path, inode)) = unvisited.pop() {
+    let mut unvisited = vec![(String::new(), TOP, true)];
+    while let Some((path, inode, is_reachable)) = unvisited.pop() {
         let node = &nodes[&inode];
         let entries = node.entries.iter().filter(|(name, _)| *name != STATE);
-        unvisited.extend(entries.map(|(name, it)| (format!("{path}/{}", name.display()), *it)));
+        let is_public = is_reachable && (inode == TOP || node.stat.mode & 0o044 != 0);
+        let below = |name: &OsString| format!("{path}/{}", name.display());
+        unvisited.extend(entries.map(|(name, it)| (below(name), *it, is_public)));
         if node.stat.is_file() {
             let mark = node.mark();
             let size = node.data.len() as u64;
@@ -40,10 +49,14 @@ pub(crate) fn read_tree(world: &World, filesystem: &MemoryFileSystem) -> Tree {
                 .as_ref()
                 .map_or(State::Resident, |it| it.state_at(size));
             let body = match &mark {
-                Some(mark) if state == State::Migrated => world.objects.lock().body(&mark.object),
+                Some(mark) if state == State::Migrated => objects.lock().body(&mark.object),
                 _ => Some(Bytes::copy_from_slice(&node.data)),
             };
             let stat = node.stat;
+            let stub = mark.as_ref().filter(|_| state == State::Migrated);
+            let mtime = stub.map_or(stat.mtime, |mark| mark.mtime);
+            let usage = node.attributes.get(OsStr::new(usage::NAME));
+            let usage = usage.and_then(|bytes| Usage::decode(bytes));
             tree.insert(
                 path[1..].to_owned(),
                 File {
@@ -51,6 +64,8 @@ pub(crate) fn read_tree(world: &World, filesystem: &MemoryFileSystem) -> Tree {
                     state,
                     mark,
                     stat,
+                    ctime: usage.map_or(stat.ctime, |it| it.ctime(&stat, mtime)),
+                    is_public,
                 },
             );
         }
@@ -107,6 +122,25 @@ impl Clients {
         Ok(())
     }
 
+    /// A file's ctime changes with its content, and never by the volume's own work alone.
+    pub(crate) fn check_ctimes(&self, before: &Tree, has_clients: bool) -> Result<()> {
+        for (path, new) in self.tree() {
+            let Some(old) = before
+                .get(&path)
+                .filter(|it| it.stat.inode == new.stat.inode)
+            else {
+                continue;
+            };
+            let is_same = old.ctime == new.ctime;
+            ensure!(is_same || has_clients, "the ctime of {path} has changed");
+            ensure!(
+                !is_same || old.body == new.body,
+                "the ctime of {path} hides a write"
+            );
+        }
+        Ok(())
+    }
+
     /// After an import has succeeded, the objects from before it must be files.
     pub(crate) fn adopt(&self, ingests: Vec<Bytes>) -> Result<()> {
         let tree = self.tree();
@@ -130,13 +164,17 @@ impl Clients {
             .into_iter()
             .filter(|it| it.is_complete())
         {
-            cluster.open_catalog(listed)?.read(cluster, &mut |record| {
+            let catalog = cluster.open_catalog(listed)?;
+            let translator = catalog.translator(cluster, &self.volume.ledger)?;
+            catalog.read(cluster, &mut |record| {
                 if let Record::Name {
                     inode: Some(inode), ..
                 } = record
                     && let Some(Mark { object, .. }) = inode.mark
                 {
-                    let is_kept = self.world.objects.lock().body(&object).is_some();
+                    let local = translator.object(&object)?;
+                    let is_kept =
+                        local.is_some_and(|it| self.world.objects.lock().body(&it).is_some());
                     ensure!(is_kept, "a catalog lists {}, which is gone", object.key);
                 }
                 Ok(())

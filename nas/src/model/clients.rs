@@ -87,7 +87,7 @@ pub(crate) struct Clients {
 
 impl Clients {
     pub(crate) fn tree(&self) -> Tree {
-        read_tree(&self.world, &self.filesystem)
+        read_tree(&self.world.objects, &self.filesystem)
     }
 
     pub(crate) fn find(&self, path: &str) -> Found {

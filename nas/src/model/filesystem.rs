@@ -21,6 +21,9 @@ use crate::upload::source::is_zeros;
 
 pub(crate) const TOP: u64 = 2;
 
+/// The capacity of a disk whose fill is not counted.
+pub(crate) const ENDLESS: u64 = 1 << 40;
+
 #[derive(Clone, Default)]
 pub(crate) struct Node {
     pub(crate) stat: Stat,
@@ -37,6 +40,10 @@ impl Node {
     pub(crate) fn mark(&self) -> Option<Mark> {
         let bytes = self.attributes.get(OsStr::new(mark::NAME))?;
         Some(Mark::decode(bytes).unwrap())
+    }
+
+    fn allocated(&self) -> u64 {
+        self.data.chunks(4096).filter(|it| !is_zeros(it)).count() as u64 * 4096
     }
 
     /// Changes the size or the blocks, which the journal covers.
@@ -65,7 +72,7 @@ impl Image {
     pub(crate) fn new() -> Self {
         let mut image = Self {
             last_inode: TOP - 1,
-            capacity: 1 << 40,
+            capacity: ENDLESS,
             ..Self::default()
         };
         let mut folder = |above: u64, name: &str, mode: u32| {
@@ -80,6 +87,11 @@ impl Image {
         image.node(TOP).entries.remove(OsStr::new(""));
         image.commit();
         image
+    }
+
+    pub(crate) fn used(&self) -> u64 {
+        let named = self.nodes.values().filter(|node| node.stat.links > 0);
+        named.map(|node| node.allocated()).sum()
     }
 
     fn node(&mut self, inode: u64) -> &mut Node {
@@ -225,10 +237,11 @@ impl FileSystem for MemoryFileSystem {
     }
 
     fn capacity(&self) -> io::Result<Capacity> {
-        let total = self.with(Step::Read, |image| Ok(image.capacity))?;
-        Ok(Capacity {
-            total,
-            available: total,
+        self.with(Step::Read, |image| {
+            let total = image.capacity;
+            let used = if total < ENDLESS { image.used() } else { 0 };
+            let available = total.saturating_sub(used);
+            Ok(Capacity { total, available })
         })
     }
 
@@ -343,7 +356,7 @@ impl Inode for Open {
     fn stat(&self) -> io::Result<Stat> {
         self.read(|node| Stat {
             size: node.data.len() as u64,
-            allocated: node.data.chunks(4096).filter(|it| !is_zeros(it)).count() as u64 * 4096,
+            allocated: node.allocated(),
             ..node.stat
         })
     }

@@ -10,12 +10,15 @@ mod clients;
 mod examples;
 mod filesystem;
 mod server;
+mod sites;
+mod working_set;
 pub(crate) mod world;
 
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 
+use self::bucket::Role;
 use self::clients::{ACTIONS, Action};
 use self::server::Event::{self, *};
 use self::server::Server;
@@ -24,6 +27,8 @@ use crate::bug::{Bug, INJECTED};
 use crate::config::{Config, Discovery, Settings};
 
 const KEEP: Duration = Duration::from_secs(2 * 3600);
+
+const SCANNER: u32 = 34;
 
 const CRASHES: [Crash; 4] = [
     Crash::Kill,
@@ -49,6 +54,7 @@ pub(crate) fn config() -> Config {
         id: 7,
         epoch: 0,
         read_only: false,
+        follows: false,
         restoring: false,
         s3: String::new(),
         admin: String::new(),
@@ -74,6 +80,9 @@ fn settings() -> Settings {
         metrics: None,
         protect_mount_point: false,
         with_uuid: false,
+        scanners: vec![SCANNER],
+        audit_log: None,
+        apple_double: true,
     }
 }
 
@@ -106,7 +115,7 @@ fn walk(seed: u64) -> Result<()> {
     let mut past = Vec::new();
     let world = std::sync::Arc::clone(&server.clients.world);
     let own = [
-        Upload, Migrate, Recall, Import, Catalog, Sync, Expire, Collect, Recover,
+        Upload, Migrate, Recall, Reread, Import, Catalog, Sync, Expire, Collect, Recover,
     ];
     for _ in 0..80 {
         let event = match world.below(40) {
@@ -146,6 +155,11 @@ fn a_migration_survives_each_fault_at_each_step() {
 #[test]
 fn a_recall_survives_each_fault_at_each_step() {
     strike_every_step(RECALL).unwrap();
+}
+
+#[test]
+fn a_displacing_recall_survives_each_fault_at_each_step() {
+    strike_every_step(&[CREATE, Upload, Migrate, CREATE, CREATE, Reread]).unwrap();
 }
 
 #[test]
@@ -211,6 +225,7 @@ fn random_walks_lose_nothing() {
     let (first, end) = seeds.split_once("..").expect("NAS_SEEDS is FIRST..END");
     for seed in first.parse().unwrap()..end.parse().unwrap() {
         walk(seed).unwrap();
+        sites::walk(seed).unwrap();
     }
 }
 
@@ -227,12 +242,16 @@ fn the_model_catches_each_injected_bug() {
         ),
         (Bug::ForgetsSharers, &["expired early", "is gone"]),
         (Bug::IgnoresCatalogs, &["a catalog lists", "has no version"]),
+        (Bug::OpensBeforeClosing, &["is exposed"]),
+        (Bug::TrustsForeignIds, &["differs from the writer"]),
     ] {
         INJECTED.set(Some(bug));
         let error = match bug {
             // These show at few steps.
             Bug::IgnoresWriter => strike_every_step(UPLOAD).err(),
             Bug::RecallsWithoutSync => strike_every_step(RECALL).err(),
+            Bug::OpensBeforeClosing => sites::strike_an_update(Role::Follower).err(),
+            Bug::TrustsForeignIds => (0..8).try_for_each(sites::walk).err(),
             Bug::ForgetsSharers => (0..8).try_for_each(delete_a_copy).err(),
             _ => (0..200).find_map(|seed| walk(seed).err()),
         };

@@ -3,21 +3,21 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::mpsc::sync_channel;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use bytes::Bytes;
 
-use super::bucket::{MemoryBucket, Version};
-use super::check::read_tree;
+use super::bucket::{MemoryBucket, Role, Version};
+use super::check::{Tree, read_tree};
 use super::clients::{Action, Clients, Expected};
-use super::filesystem::MemoryFileSystem;
+use super::filesystem::{ENDLESS, MemoryFileSystem};
 use super::world::{Crash, Fault, World};
 use super::{KEEP, config, settings};
 use crate::clock::Clock as _;
 use crate::cluster::Cluster;
 use crate::config::Config;
+use crate::filesystem::FileId;
 use crate::mark::State;
 use crate::restore::{Restored, restore_into};
 use crate::volume::Volume;
@@ -31,6 +31,8 @@ pub(crate) enum Event {
     Upload,
     Migrate,
     Recall,
+    /// Two whole reads of a stub on a full disk, and the recall that displaces colder files.
+    Reread,
     Import,
     Catalog,
     /// Uploads all files, and writes a catalog.
@@ -57,10 +59,10 @@ pub(crate) struct Server {
     recoveries: u32,
 }
 
-fn connect(world: &Arc<World>) -> (Config, Cluster) {
+pub(super) fn connect(world: &Arc<World>) -> (Config, Cluster) {
     let epoch = world.objects.lock().epoch;
     let config = Config { epoch, ..config() };
-    let bucket = MemoryBucket(Arc::clone(world), epoch);
+    let bucket = MemoryBucket(Arc::clone(world), Role::Writer(epoch));
     let cluster = Cluster::with(&config, Arc::new(bucket), Arc::clone(world) as _);
     (config, cluster)
 }
@@ -68,7 +70,7 @@ fn connect(world: &Arc<World>) -> (Config, Cluster) {
 fn mount(world: &Arc<World>, filesystem: &Arc<MemoryFileSystem>) -> Arc<Volume> {
     let (config, cluster) = connect(world);
     let filesystem = Arc::clone(filesystem);
-    Arc::new(Volume::new((config, settings()), filesystem, cluster, sync_channel(0).0).unwrap())
+    Arc::new(Volume::new((config, settings()), filesystem, cluster).unwrap())
 }
 
 impl Server {
@@ -110,24 +112,55 @@ impl Server {
         own.collect()
     }
 
-    /// Runs an event with a fault after so many steps. Returns whether the fault has struck.
-    pub(crate) fn run(&mut self, event: Event, fault: Option<(Fault, usize)>) -> Result<bool> {
-        let clients = self.clients.clone();
-        let world = Arc::clone(&self.clients.world);
+    /// The file that an event acts on: one in the state that it needs, if there is any.
+    fn choose_focus(&self, event: Event, tree: &Tree) -> Option<String> {
         let wanted = match event {
             Event::Upload | Event::Sync => Some(State::Resident),
             Event::Migrate => Some(State::Premigrated),
-            Event::Recall => Some(State::Migrated),
+            Event::Recall | Event::Reread => Some(State::Migrated),
             _ => None,
         };
-        let tree = clients.tree();
-        let mut paths = Vec::from_iter(clients.expected.lock().files.keys().cloned());
+        let expected = &mut *self.clients.expected.lock();
+        let mut paths = Vec::from_iter(expected.files.keys().cloned());
         let is_wanted = |path: &String| Some(tree[path].state) == wanted;
         if paths.iter().any(is_wanted) {
             paths.retain(is_wanted);
         }
-        let focus = world.pick(paths);
-        clients.expected.lock().focus.clone_from(&focus);
+        expected.focus = self.clients.world.pick(paths);
+        expected.focus.clone()
+    }
+
+    fn reread(&self, id: FileId) {
+        let Clients {
+            volume, filesystem, ..
+        } = &self.clients;
+        if let Ok(found) = volume.backing.find(id) {
+            let active = volume.files.get(id);
+            let _open = active.state.lock();
+            volume.note_passes((id, &found.file), 2);
+        }
+        filesystem.peek(|image| image.capacity = (image.used() + 40_000) * 100 / 85 - 30_000);
+        // The recalls of clients need room.
+        let hook = self.clients.world.plan.lock().hook.take();
+        let own = Arc::clone(filesystem);
+        let roomy = move |fault| {
+            own.peek(|image| image.capacity = ENDLESS);
+            hook.as_ref().is_some_and(|run| run(fault))
+        };
+        self.clients.world.plan.lock().hook = Some(Arc::new(roomy));
+        for wish in volume.recalls.take_all() {
+            let _ = volume.grant(wish);
+        }
+        filesystem.peek(|image| image.capacity = ENDLESS);
+    }
+
+    /// Runs an event with a fault after so many steps. Returns whether the fault has struck.
+    pub(crate) fn run(&mut self, event: Event, fault: Option<(Fault, usize)>) -> Result<bool> {
+        let clients = self.clients.clone();
+        let world = Arc::clone(&self.clients.world);
+        let tree = clients.tree();
+        let actions = clients.expected.lock().actions;
+        let focus = self.choose_focus(event, &tree);
         let id = focus.as_ref().map(|path| clients.find(path).id);
         let hook = clients.clone();
         world.plan.lock().hook = Some(Arc::new(move |fault| hook.interfere(fault)));
@@ -143,7 +176,8 @@ impl Server {
             (Event::Upload, _) => self.upload_due(),
             (Event::Migrate, Some((_, id))) => drop(volume.migrate(id, Duration::from_secs(9))),
             (Event::Recall, Some((_, id))) => drop(volume.recall(id)),
-            (Event::Migrate | Event::Recall, None) => {}
+            (Event::Reread, Some((_, id))) => self.reread(id),
+            (Event::Migrate | Event::Recall | Event::Reread, None) => {}
             (Event::Import, _) => verdict = self.import(),
             (Event::Catalog, _) => drop(volume.write_catalog()),
             (Event::Sync, _) => drop(self.sync()),
@@ -158,8 +192,12 @@ impl Server {
         clients.resume();
         plan.crash.inspect(|crash| self.restart(*crash));
         self.adopt_recovery()?;
-        self.clients
-            .check(plan.crash.is_some_and(|it| it != Crash::Kill))?;
+        let has_lost_power = plan.crash.is_some_and(|it| it != Crash::Kill);
+        self.clients.check(has_lost_power)?;
+        if !has_lost_power && event != Event::Restore {
+            let has_clients = clients.expected.lock().actions != actions;
+            self.clients.check_ctimes(&tree, has_clients)?;
+        }
         if matches!(event, Event::Expire | Event::Collect | Event::Catalog) {
             self.clients.check_catalogs()?;
         }
@@ -246,7 +284,7 @@ impl Server {
         world.objects.lock().epoch += 1;
         let mut filesystem = world.filesystem();
         let restore = |filesystem: &Arc<MemoryFileSystem>| {
-            restore_into(Arc::clone(filesystem) as _, &connect(&world).1)
+            restore_into(Arc::clone(filesystem) as _, &connect(&world).1, false)
         };
         let first = restore(&filesystem);
         let plan = std::mem::take(&mut *world.plan.lock());
@@ -263,7 +301,7 @@ impl Server {
         let before = self.contents("");
         let is_synced = self.synced.take() == Some(old.expected.lock().actions);
         let restored = self.restore()?;
-        let tree = read_tree(&old.world, &self.clients.filesystem);
+        let tree = read_tree(&old.world.objects, &self.clients.filesystem);
         let is_whole = self.contents("") == before || !restored.warnings.is_empty();
         let paths = (before.keys(), tree.keys());
         ensure!(

@@ -73,7 +73,9 @@ pub(crate) struct World {
     elapsed: Mutex<Duration>,
     dice: Mutex<SmallRng>,
     pub(crate) plan: Mutex<Plan>,
+    /// The bucket at the writer's site, and the one at the other site.
     pub(crate) objects: Mutex<Objects>,
+    pub(crate) elsewhere: Mutex<Objects>,
     /// Broken rules that the disk or the bucket has seen.
     pub(crate) violations: Mutex<Vec<String>>,
 }
@@ -84,7 +86,8 @@ impl World {
             elapsed: Mutex::default(),
             dice: Mutex::new(SmallRng::seed_from_u64(seed)),
             plan: Mutex::default(),
-            objects: Mutex::default(),
+            objects: Objects::at("a").into(),
+            elsewhere: Objects::at("b").into(),
             violations: Mutex::default(),
         })
     }

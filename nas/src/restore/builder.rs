@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, Result, ensure};
 use rustix::fs::{FileType, OFlags, RenameFlags};
 
-use super::later::{Later, Upload};
+use super::later::{Later, Standing, Upload};
 use crate::backing::{Attributes, Backing, Found, Place};
 use crate::catalog::{Inode, Record};
 use crate::filesystem::{Creator, FileId, Handle, New, unless_gone};
@@ -86,6 +86,15 @@ impl<'a> Builder<'a> {
     /// Puts the entries of the catalog's folder `old` into an existing one.
     pub(crate) fn graft(&mut self, old: FileId, new: FileId) {
         self.ids.insert(old, new);
+    }
+
+    /// Whether a restore gives a file anything but its record, or must report it.
+    pub(crate) fn is_irregular(&self, inode: &Inode) -> bool {
+        let is_uploaded = |mark: &Mark| mark.state != State::Resident;
+        let file = meta::file_name(self.epoch, inode.id);
+        inode.kind() == FileType::RegularFile
+            && (!inode.mark.as_ref().is_some_and(is_uploaded)
+                || self.later.newest.contains_key(&file))
     }
 
     pub(crate) fn apply(&mut self, record: Record) -> Result<()> {
@@ -190,7 +199,9 @@ impl<'a> Builder<'a> {
         if let Some(upload) = self.later.newest.get(&file) {
             let object = &upload.object;
             let old = inode.mark.as_ref();
-            if old.is_none_or(|old| !old.object.is(&object.key, &object.tag())) {
+            let is_other = old.is_none_or(|old| !old.object.is(&object.key, &object.tag()));
+            let is_awaited = old.is_none_or(|it| is_resident && upload.mtime > it.mtime);
+            if is_other && (upload.standing != Standing::Early || is_awaited) {
                 (inode.mark, inode.attributes.mtime) = (Some(upload.mark()), upload.mtime);
                 (rights, flaw.above) = (Some(upload.rights), upload.above);
                 flaw.is_outdated = upload.was_open;
@@ -202,7 +213,9 @@ impl<'a> Builder<'a> {
         } else if let Some(linked) = self.ids.get(&inode.id) {
             folder.link(&place.name, &self.backing.find(*linked)?.file)?;
         } else {
-            let new = self.create(folder, &place.name, &inode)?;
+            let new = self
+                .backing
+                .create(self.scratch, (folder, &place.name), &inode)?;
             self.give(&new.file, &inode.attributes, place)?;
             flaw.is_closed = rights.map_or(Ok(false), |it| restrict(&new.file, &it))?;
             if inode.links > 1 {
@@ -211,21 +224,6 @@ impl<'a> Builder<'a> {
             }
         }
         Ok(flaw)
-    }
-
-    fn create(&self, folder: &Handle, name: &OsStr, inode: &Inode) -> Result<Found> {
-        let new = match (&inode.mark, inode.kind()) {
-            (Some(mark), _) => {
-                let (object, mtime) = (mark.object.clone(), inode.attributes.mtime);
-                let stub = self.backing.new_stub(self.scratch, object, mtime)?;
-                folder.link(name, &stub.file)?;
-                return Ok(stub);
-            }
-            (None, FileType::Symlink) => New::Link(&inode.target),
-            (None, kind) => New::Node(kind.as_raw_mode(), inode.device),
-        };
-        folder.make(name, new, Creator::ROOT)?;
-        Ok(self.backing.child(folder, name)?)
     }
 
     /// ext4 has less room for attributes than XFS. That must not cost the rest of the tree, but a
@@ -278,7 +276,7 @@ impl<'a> Builder<'a> {
                 .transpose()?
                 .flatten()
                 .map(|it| meta::label(&it.object));
-            if old.meta.is_dir() {
+            if old.meta.is_dir() || upload.standing == Standing::Stranded {
                 place.name = aside;
             } else if label.is_some_and(|label| self.later.replaced.contains(&label)) {
                 folder.file.unlink(&place.name, false)?;
@@ -318,7 +316,7 @@ impl<'a> Builder<'a> {
             }
         }
         let mut rest = Vec::from_iter(std::mem::take(&mut self.later.newest).into_values());
-        rest.retain(|upload| !self.updated.contains(&upload.file));
+        rest.retain(|it| !self.updated.contains(&it.file) && it.standing != Standing::Early);
         rest.sort_by_key(|upload| upload.order);
         for upload in rest {
             let key = upload.object.key.clone();

@@ -8,12 +8,24 @@ use enfilade_remote::s3::Entry;
 use http::HeaderMap;
 use parking_lot::Mutex;
 
+use crate::catalog::Catalog;
 use crate::cluster::{Cluster, header};
 use crate::ledger::{Known, Ledger};
 use crate::mark::{Object, Time};
 use crate::names;
 use crate::rights::{Digest, Rights};
+use crate::sites::{ORIGINS, Origin, Translator};
 use crate::upload::meta;
+
+/// How an upload that a catalog lacks relates to it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Standing {
+    Later,
+    /// It is older than a foreign catalog. Unless its file waited for it, it had expired there.
+    Early,
+    /// It never reached the site of a foreign catalog, so it displaces nothing.
+    Stranded,
+}
 
 /// An upload of the volume. Any client can forge it, so it grants no set-id bits.
 #[derive(Clone)]
@@ -32,6 +44,8 @@ pub(crate) struct Upload {
     pub(crate) was_open: bool,
     /// The [`meta::label`] of the version whose file this one has replaced.
     pub(crate) replaces: Option<String>,
+    pub(crate) origin: Option<Origin>,
+    pub(crate) standing: Standing,
 }
 
 #[derive(Default)]
@@ -44,20 +58,30 @@ pub(crate) struct Later {
 
 impl Cluster {
     /// Enters the volume's uploads that the ledger lacks, and returns them.
-    pub(crate) fn later_uploads(&self, ledger: &Ledger) -> Result<Later> {
+    pub(crate) fn later_uploads(&self, ledger: &Ledger, after: Option<&Catalog>) -> Result<Later> {
+        let translator = after.map(|it| it.translator(self, ledger)).transpose()?;
+        let foreign = translator.filter(|it| it.site.is_some());
+        let begun_ms = after.map_or(0, |catalog| catalog.manifest.begun_ms);
+        let standing = |upload: &Upload| {
+            let Some((translator, origin)) = foreign.zip(upload.origin.as_ref()) else {
+                return anyhow::Ok(Standing::Later);
+            };
+            Ok(match translator.tag_there(&upload.object.key, origin)? {
+                None => Standing::Stranded,
+                Some(_) if origin.written_ms < begun_ms => Standing::Early,
+                Some(_) => Standing::Later,
+            })
+        };
         let mut later = Later::default();
         self.list("", &mut |mut page| {
-            let is_file =
-                |key: &str| !key.starts_with(names::RESERVED) || key.starts_with(names::FILES);
-            page.retain(|entry| !entry.marker && is_file(&entry.key));
+            page.retain(|entry| !entry.marker && names::is_file(&entry.key));
             let own = Mutex::new(BTreeMap::new());
             self.each(page.iter().enumerate(), |(index, entry)| {
-                if ledger
-                    .known(&entry.key, &self.object_of(entry).tag())?
-                    .is_none()
+                if (ledger.known(&entry.key, &self.object_of(entry).tag())?).is_none()
+                    && let Some(mut upload) = self.upload_of(entry)?
                 {
-                    let upload = self.upload_of(entry)?;
-                    own.lock().extend(upload.map(|upload| (index, upload)));
+                    upload.standing = standing(&upload)?;
+                    own.lock().insert(index, upload);
                 }
                 Ok(())
             })?;
@@ -68,7 +92,9 @@ impl Cluster {
                         &upload.object.tag(),
                         Known::new(None, true),
                     )?;
-                    later.replaced.extend(upload.replaces.clone());
+                    if upload.standing == Standing::Later {
+                        later.replaced.extend(upload.replaces.clone());
+                    }
                     let other = later.newest.get(&upload.file);
                     if other.is_none_or(|other| other.order < upload.order) {
                         later.newest.insert(upload.file.clone(), upload);
@@ -77,6 +103,9 @@ impl Cluster {
                 Ok(())
             })
         })?;
+        if !later.replaced.is_empty() && (foreign.is_some() || after.is_none()) {
+            later.replaced = translate_labels(ledger, foreign, &later.replaced)?;
+        }
         Ok(later)
     }
 
@@ -89,6 +118,31 @@ impl Cluster {
     }
 }
 
+/// The local labels for those that uploads got at their own site.
+fn translate_labels(
+    ledger: &Ledger,
+    translator: Option<Translator<'_>>,
+    labels: &HashSet<String>,
+) -> Result<HashSet<String>> {
+    if !ledger.has_rows(&ORIGINS)? {
+        return Ok(labels.clone());
+    }
+    let mut local = HashSet::new();
+    ledger.pages(&ORIGINS, &mut |page| {
+        for (key, tag, origin) in page {
+            let there = match translator {
+                Some(translator) => translator.tag_there(&key, &origin)?,
+                None => Some(origin.version),
+            };
+            if there.is_some_and(|there| labels.contains(&meta::label_of(&key, &there))) {
+                local.insert(meta::label_of(&key, &tag));
+            }
+        }
+        Ok(())
+    })?;
+    Ok(local)
+}
+
 fn describe(object: Object, modified_ms: u64, found: &HeaderMap) -> Option<Upload> {
     let number = |name| header(found, name)?.parse::<u32>().ok();
     let bytes = |name| hex::decode(header(found, name)?).ok();
@@ -97,7 +151,12 @@ fn describe(object: Object, modified_ms: u64, found: &HeaderMap) -> Option<Uploa
     let hash = bytes(meta::HASH)?.try_into().ok();
     let spelt = bytes(meta::PATH);
     let sent_ms = header(found, meta::TIME).and_then(|text| text.parse().ok());
+    let origin = Origin::of(found);
+    let replica = origin.as_ref().filter(|it| it.is_replica);
+    let modified_ms = replica.map_or(modified_ms, |it| it.written_ms / 1000 * 1000);
     Some(Upload {
+        origin,
+        standing: Standing::Later,
         file: header(found, meta::FILE)?.to_owned(),
         path: names::path_of_bytes(spelt.as_deref().unwrap_or(object.key.as_bytes())).ok(),
         object: Object { hash, ..object },

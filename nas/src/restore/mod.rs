@@ -1,4 +1,6 @@
 //! Rebuilds a volume's tree as stubs, from its newest catalog and the uploads after that.
+//!
+//! A promotion gives the same tree, but starts from that of a follower, and keeps its local data.
 
 pub(crate) mod builder;
 pub(crate) mod later;
@@ -10,14 +12,17 @@ use anyhow::{Result, bail};
 use serde::Serialize;
 
 use self::builder::Builder;
+use self::later::Standing;
 use crate::backing::{Backing, STATE};
 use crate::catalog::{Catalog, Record};
 use crate::cluster::Cluster;
 use crate::config::Folder;
 use crate::filesystem::FileSystem;
 use crate::filesystem::linux::Linux;
+use crate::follower::mirror::Mirror;
 use crate::ledger::{BATCH, Known, Ledger};
-use crate::mark::Mark;
+use crate::mark::{Mark, Object};
+use crate::sites::ORIGINS;
 
 /// The result of a restore.
 #[derive(Debug, Default, Serialize)]
@@ -38,37 +43,66 @@ pub struct Restored {
     pub outdated: Vec<String>,
     /// The files and folders whose rights are not known, and which only their owner may use.
     pub closed: Vec<String>,
+    /// Whether the former writer is at another site, where nothing can fence it.
+    pub unfenced: bool,
     /// Catalogs that could not be read, and attributes that could not be set.
     pub warnings: Vec<String>,
 }
 
 /// Fills a folder whose description says `restoring`. An earlier attempt's files are removed.
 pub fn restore(folder: &Folder, cluster: &Cluster) -> Result<Restored> {
-    restore_into(Linux::open(folder.path())?, cluster)
+    restore_into(Linux::open(folder.path())?, cluster, false)
 }
 
-pub(crate) fn restore_into(filesystem: Arc<dyn FileSystem>, cluster: &Cluster) -> Result<Restored> {
+/// As [`restore`], for the folder of a follower.
+pub fn promote(folder: &Folder, cluster: &Cluster) -> Result<Restored> {
+    restore_into(Linux::open(folder.path())?, cluster, true)
+}
+
+pub(crate) fn restore_into(
+    filesystem: Arc<dyn FileSystem>,
+    cluster: &Cluster,
+    is_follower: bool,
+) -> Result<Restored> {
     let backing = Backing::new(Arc::clone(&filesystem))?;
     let ledger = Ledger::new(filesystem);
-    backing.empty(&backing.root)?;
     backing.empty(&backing.staging)?;
-    backing.filesystem.remove_ledger()?;
+    if is_follower {
+        ledger.forget_versions()?;
+    } else {
+        backing.filesystem.remove_ledger()?;
+    }
     let mut restored = Restored::default();
-    let catalog = cluster.choose_catalog(0, &mut restored.warnings)?;
+    let catalog = cluster.choose_catalog((0, &ledger), &mut restored.warnings)?;
+    if !is_follower || catalog.is_none() {
+        backing.empty(&backing.root)?;
+    }
     if let Some(catalog) = &catalog {
         restored.catalog = Some(catalog.listed.name.clone());
         restored.catalog_ms = Some(catalog.manifest.begun_ms);
+        restored.unfenced = catalog.manifest.site.is_some();
         catalog.load_ledger(cluster, &ledger)?;
+    } else {
+        cluster.index_origins(&ledger)?;
     }
-    let later = cluster.later_uploads(&ledger)?;
-    restored.later_uploads = later.newest.len() as u64;
+    let later = cluster.later_uploads(&ledger, catalog.as_ref())?;
+    let uploads = later.newest.values();
+    restored.later_uploads = uploads.filter(|it| it.standing != Standing::Early).count() as u64;
     let epoch = catalog.as_ref().map_or(0, |it| it.manifest.epoch);
     let mut builder = Builder::new(&backing, &backing.staging, epoch, later);
     if let Some(catalog) = &catalog {
-        catalog.read(cluster, &mut |record| builder.apply(record))?;
+        let translator = catalog.translator(cluster, &ledger)?;
+        if is_follower {
+            let mirror = Mirror::new(&backing, &ledger, None);
+            restored
+                .warnings
+                .extend(mirror.complete(cluster, catalog, &mut builder)?);
+        } else {
+            catalog.read(cluster, &mut |it| builder.apply(translator.record(it)?))?;
+        }
     }
     let shortfalls = builder.finish()?;
-    // What is left in the volume's own folder was deleted while the catalog was written.
+    // The rest of the staging folder was deleted while the catalog was written.
     backing.empty(&backing.staging)?;
     let texts = |paths: Vec<PathBuf>| {
         let paths = paths.into_iter().filter(|path| !path.starts_with(STATE));
@@ -77,6 +111,12 @@ pub(crate) fn restore_into(filesystem: Arc<dyn FileSystem>, cluster: &Cluster) -
     restored.never_uploaded = texts(shortfalls.never_uploaded);
     (restored.outdated, restored.closed) = (texts(shortfalls.outdated), texts(shortfalls.closed));
     restored.warnings.extend(shortfalls.warnings);
+    enter_files(&backing, &ledger, &mut restored)?;
+    Ok(restored)
+}
+
+/// Counts the files, and durably makes them the holders of their versions.
+fn enter_files(backing: &Backing, ledger: &Ledger, restored: &mut Restored) -> Result<()> {
     let mut stubs = Vec::new();
     backing.walk_files(&mut |entry| {
         restored.files += 1;
@@ -89,37 +129,56 @@ pub(crate) fn restore_into(filesystem: Arc<dyn FileSystem>, cluster: &Cluster) -
     })?;
     ledger.point(&mut stubs, &|_| true)?;
     ledger.edit(|edit| edit.advance(|it| (it.awaits_check, it.is_complete) = (true, true)))?;
-    backing.filesystem.sync()?;
-    Ok(restored)
+    Ok(backing.filesystem.sync()?)
 }
 
 impl Cluster {
-    /// The volume's newest catalog, from `since_epoch` on, that can be read whole.
+    /// The volume's newest catalog, from `since_epoch` on, that can be read whole. At a replica it
+    /// prefers one whose versions have all arrived.
     pub(crate) fn choose_catalog(
         &self,
-        since_epoch: u32,
+        (since_epoch, ledger): (u32, &Ledger),
         warnings: &mut Vec<String>,
     ) -> Result<Option<Catalog>> {
         let first = format!("{since_epoch:010}");
         let all = self.catalogs()?.into_iter();
+        let mut is_indexed = false;
+        let mut partial = None;
         for listed in all.rev().filter(|it| it.is_complete() && it.name >= first) {
             let name = listed.name.clone();
             let opened = self.open_catalog(listed);
-            match opened.and_then(|it| it.read(self, &mut |_| Ok(())).map(|()| it)) {
-                Ok(catalog) if catalog.manifest.volume == self.volume => return Ok(Some(catalog)),
-                Ok(_) => {}
+            if !is_indexed && opened.as_ref().is_ok_and(|it| it.manifest.site.is_some()) {
+                self.index_origins(ledger)?;
+                is_indexed = true;
+            }
+            let read = |it: Catalog| Ok((it.translator(self, ledger)?.missing(self, &it)?, it));
+            match opened.and_then(read) {
+                Ok((_, catalog)) if catalog.manifest.volume != self.volume => {}
+                Ok((None, catalog)) => return Ok(Some(catalog)),
+                Ok((Some(Object { key, .. }), catalog)) => {
+                    warnings.push(format!(
+                        "not all files of catalog {name} were replicated, such as {key:?}"
+                    ));
+                    partial.get_or_insert(catalog);
+                }
                 Err(error) => warnings.push(format!("cannot read catalog {name}: {error:#}")),
             }
         }
-        match warnings.first() {
-            Some(first) => bail!("{first}. Make it readable, and try again"),
-            None => Ok(None),
+        match (partial, warnings.first()) {
+            (None, Some(first)) => bail!("{first}. Make it readable, and try again"),
+            (partial, _) => Ok(partial),
         }
     }
 }
 
 impl Catalog {
     pub(crate) fn load_ledger(&self, cluster: &Cluster, ledger: &Ledger) -> Result<()> {
+        let translator = self.translator(cluster, ledger)?;
+        for index in (0..self.manifest.origins.len()).filter(|_| translator.site.is_none()) {
+            let rows = self.origins(cluster, index)?.into_iter();
+            let rows = Vec::from_iter(rows.map(|(key, tag, origin)| (key, tag, Some(origin))));
+            ledger.store(&ORIGINS, &rows)?;
+        }
         let mut rows = Vec::new();
         let flush = |rows: &mut Vec<(String, String, Known)>| {
             ledger.edit(|edit| {
@@ -129,7 +188,8 @@ impl Catalog {
         };
         self.read(cluster, &mut |record| {
             if let Record::Known { key, tag, is_own } = record {
-                rows.push((key, tag, Known::new(None, is_own)));
+                let tag = translator.tag(&key, tag)?;
+                rows.extend(tag.map(|tag| (key, tag, Known::new(None, is_own))));
             }
             match rows.len() >= BATCH {
                 true => flush(&mut rows),

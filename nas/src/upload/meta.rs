@@ -47,5 +47,9 @@ pub(crate) fn file_name(epoch: u32, id: FileId) -> String {
 
 /// Identifies a version in few bytes.
 pub(crate) fn label(object: &Object) -> String {
-    short_hash(&format!("{}\0{}", object.tag(), object.key))
+    label_of(&object.key, &object.tag())
+}
+
+pub(crate) fn label_of(key: &str, tag: &str) -> String {
+    short_hash(&format!("{tag}\0{key}"))
 }

@@ -22,6 +22,7 @@ use crate::mark::{Mark, Object, State, state_of};
 use crate::parallel;
 use crate::pending::Due;
 use crate::rights::Rights;
+use crate::usage::Usage;
 use crate::volume::Volume;
 
 /// The error for a file that a client is using.
@@ -140,7 +141,10 @@ impl Volume {
             // Each retry would otherwise leave another version.
             self.discard(&object)?;
         }
-        let mark = marked.with_context(|| format!("cannot set the mark of {:?}", object.key))?;
+        let mark = marked.with_context(|| {
+            let key = &object.key;
+            format!("cannot set the mark of {key:?} (on ext4, its attributes may leave no room)")
+        })?;
         if let Some((place, _)) = name.as_ref().filter(|_| !self.may_exist(id)) {
             let _ = self.bequeath(
                 (place, unprotected.since_ms()),
@@ -177,6 +181,7 @@ impl Volume {
             object,
             mtime: source.meta.mtime,
         };
+        Usage::note_upload(file);
         mark.write(file)?;
         open.is_resident &= !is_current;
         self.changed();

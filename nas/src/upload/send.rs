@@ -48,7 +48,10 @@ impl Volume {
         let rights = about.rights;
         let name = meta::file_name(self.config.epoch, id);
         let path = about.name.map(|(_, path)| path.as_path());
-        let key = path.and_then(names::key_of).map(str::to_owned);
+        let key = path
+            .and_then(names::key_of)
+            .filter(|it| source.has_room(it));
+        let key = key.map(str::to_owned);
         let spelt = path.map(|path| path.as_os_str().as_bytes());
         let spelt = spelt.filter(|path| key.is_none() && path.len() <= meta::PATH_MAX);
         let key = key.unwrap_or_else(|| format!("{}{name}", names::FILES));

@@ -7,6 +7,9 @@ use sha2::{Digest as _, Sha256};
 use super::Busy;
 use crate::file::Active;
 use crate::filesystem::{Creator, Handle, Stat};
+use crate::headroom;
+use crate::mark::Mark;
+use crate::usage::Usage;
 use crate::volume::Volume;
 
 /// A recall of a sparse file leaves a hole for each block of zeros of this size.
@@ -84,6 +87,18 @@ impl Source<'_> {
             Busy
         );
         Ok(())
+    }
+
+    /// Whether the file's attributes leave room for a mark with this key.
+    pub(super) fn has_room(&self, key: &str) -> bool {
+        let _open = self.active.state.lock();
+        Usage::keep_ctime(&self.file);
+        let old = Mark::read(&self.file).ok().flatten();
+        let spare = match old {
+            Some(old) => key.len().saturating_sub(old.object.key.len()),
+            None => key.len() + headroom::BYTES / 2,
+        };
+        spare == 0 || headroom::leaving(&self.file, (0, spare), || Ok(())).is_ok()
     }
 
     fn content(&self) -> &Handle {

@@ -2,15 +2,16 @@
 
 mod clients;
 pub(crate) mod mount;
+mod owner;
 mod registry;
 mod restore;
 pub(crate) mod setup;
 mod tree;
 
 use std::path::PathBuf;
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use clap::{Args, Subcommand};
 use enfilade_nas::control::Command;
 
@@ -28,23 +29,38 @@ pub enum NasCommand {
     Init {
         #[command(flatten)]
         volume: VolumeArgs,
-        /// Only shows the bucket's objects, and does not attach it.
+        /// Only shows the files of the bucket's writer, or its objects if it has none.
         #[arg(long)]
         read_only: bool,
+        /// Only shows the files of a writer, from its bucket or a replica, even before it has any.
+        #[arg(long)]
+        follow: bool,
     },
     /// Serves a volume until it is stopped.
     Mount(mount::MountArgs),
     /// Counts files by state, and shows what the bucket still lacks.
-    Status(PathArgs),
+    Status {
+        #[command(flatten)]
+        path: PathArgs,
+        /// Counts the files of each owner instead, including the migrated ones.
+        #[arg(long)]
+        by_owner: bool,
+    },
     /// Uploads files now.
     Premigrate(PathArgs),
     /// Uploads files, and frees their local data. Pinned files stay.
     Migrate(PathArgs),
-    /// Downloads the data of stubs.
+    /// Downloads the data of stubs. Without root, it asks for the recall of your own files.
     Recall(PathArgs),
     /// Recalls files, and keeps them local. A folder's pin covers its future files too.
-    Pin(PathArgs),
-    /// Removes the pins of a tree.
+    Pin {
+        #[command(flatten)]
+        path: PathArgs,
+        /// Pins the present files for at most 90d. This needs no root for your own files.
+        #[arg(long = "for", value_name = "DURATION", value_parser = owner::pin_time)]
+        time: Option<Duration>,
+    },
+    /// Removes the pins of a tree. Without root, it ends the expiring pins of your own files.
     Unpin(PathArgs),
     /// Lists the bucket, uploads all files, and writes a catalog of all names.
     Sync(PathArgs),
@@ -82,7 +98,9 @@ pub enum NasCommand {
     ///
     /// For deleted files on a server that works, use `nas recover`.
     Restore(VolumeArgs),
-    /// Lists the volumes of a bucket.
+    /// Makes a stopped follower the writer, and fences the former one if it is in this cluster.
+    Promote(VolumeArgs),
+    /// Lists the volumes of a bucket, with the state that each has last reported.
     List {
         /// Bucket name.
         #[arg(value_parser = bucket_name)]
@@ -106,7 +124,7 @@ pub enum NasCommand {
     },
 }
 
-/// The flags of `nas init` and `nas restore`.
+/// The flags of `nas init`, `nas restore` and `nas promote`.
 #[derive(Debug, Args)]
 pub struct VolumeArgs {
     /// Bucket name.
@@ -136,9 +154,15 @@ fn past_ms(text: &str) -> Result<u64, &'static str> {
 
 /// Runs `enfilade nas`.
 pub(crate) async fn run(command: NasCommand) -> Result<()> {
+    let is_root = rustix::process::geteuid().is_root();
     match command {
-        NasCommand::Init { volume, read_only } => setup::run_init(&volume, read_only).await,
-        NasCommand::Restore(volume) => restore::run(&volume).await,
+        NasCommand::Init {
+            volume,
+            read_only,
+            follow,
+        } => setup::run_init(&volume, read_only || follow, follow).await,
+        NasCommand::Restore(volume) => restore::run(&volume, false).await,
+        NasCommand::Promote(volume) => restore::run(&volume, true).await,
         NasCommand::List { bucket, admin } => registry::list(&bucket, &admin).await,
         NasCommand::Forget {
             bucket,
@@ -147,11 +171,24 @@ pub(crate) async fn run(command: NasCommand) -> Result<()> {
             admin,
         } => registry::forget(&bucket, volume, force, &admin).await,
         NasCommand::Mount(args) => mount::run(args).await,
-        NasCommand::Status(path) => path.run(Command::Status),
+        NasCommand::Status {
+            path,
+            by_owner: true,
+        } => path.run(Command::Owners),
+        NasCommand::Status { path, .. } => path.run(Command::Status),
         NasCommand::Premigrate(path) => path.run(Command::Premigrate),
         NasCommand::Migrate(path) => path.run(Command::Migrate),
+        NasCommand::Recall(path) if !is_root => owner::recall(&path, None),
         NasCommand::Recall(path) => path.run(Command::Recall),
-        NasCommand::Pin(path) => path.run(Command::Pin),
+        NasCommand::Pin { path, time: None } => {
+            ensure!(
+                is_root,
+                "cannot pin it for good: that needs root; give a time with --for"
+            );
+            path.run(Command::Pin)
+        }
+        NasCommand::Pin { path, time } => owner::recall(&path, time),
+        NasCommand::Unpin(path) if !is_root => owner::unpin(&path),
         NasCommand::Unpin(path) => path.run(Command::Unpin),
         NasCommand::Sync(path) => path.run(Command::Sync),
         NasCommand::Check { path, deep } => path.run(Command::Check(deep)),

@@ -63,6 +63,14 @@ pub(crate) struct Policy {
     /// Address on which to serve Prometheus metrics, without authentication.
     #[arg(long, value_name = "ADDR")]
     metrics: Option<SocketAddr>,
+    /// User id whose reads do not count as use, such as a backup's; may be repeated.
+    #[arg(long, value_name = "UID")]
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    scanner_uid: Vec<u32>,
+    /// File that gets a line of JSON for each open, create, rename, delete and change of rights.
+    #[arg(long, value_name = "FILE", value_parser = absolute)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    audit_log: Option<String>,
 }
 
 /// Flags of `nas mount`.
@@ -82,6 +90,9 @@ pub struct MountArgs {
     /// Gives the mount a UUID, so that the handles of NFS-Ganesha survive a restart.
     #[arg(long)]
     with_uuid: bool,
+    /// Moves resource forks from Samba's attributes to the ._ files of its module fruit.
+    #[arg(long)]
+    apple_double: bool,
     /// Leaves the bare mount point writable, for a share that stops its server with the mount.
     #[arg(long, hide = true)]
     supervised: bool,
@@ -93,6 +104,12 @@ fn duration(text: &str) -> Result<Duration, String> {
     time.ok_or_else(|| {
         "expected a duration of at most 100 years, such as 90s, 12h or 30d".to_owned()
     })
+}
+
+/// A share or a unit runs in another working directory.
+fn absolute(text: &str) -> Result<String> {
+    let path = std::path::absolute(text)?.into_os_string().into_string();
+    path.ok().context("expected a path in UTF-8")
 }
 
 fn size(text: &str) -> Result<u64> {
@@ -119,6 +136,9 @@ impl Policy {
             metrics: self.metrics,
             protect_mount_point: true,
             with_uuid: false,
+            scanners: self.scanner_uid.clone(),
+            audit_log: self.audit_log.clone().map(PathBuf::from),
+            apple_double: false,
         })
     }
 
@@ -137,9 +157,12 @@ impl Policy {
             ("catalog-interval", time(self.catalog_interval)),
             ("keep-deleted", time(self.keep_deleted)),
             ("metrics", self.metrics.map(|it| it.to_string())),
+            ("audit-log", self.audit_log.clone()),
         ];
+        let scanners = self.scanner_uid.iter();
         let words = values
             .into_iter()
+            .chain(scanners.map(|user| ("scanner-uid", Some(user.to_string()))))
             .filter_map(|(name, value)| Some(format!("--{name}={}", value?)));
         words
             .chain(self.delete_foreign.then(|| "--delete-foreign".to_owned()))
@@ -150,6 +173,7 @@ impl Policy {
 pub(super) async fn run(args: MountArgs) -> Result<()> {
     let mut settings = args.policy.settings()?;
     (settings.protect_mount_point, settings.with_uuid) = (!args.supervised, args.with_uuid);
+    settings.apple_double = args.apple_double;
     let folder = Folder::lock(&args.backing)?;
     let config = folder.config()?.with_context(|| {
         format!(
@@ -215,6 +239,7 @@ fn write_unit(args: &MountArgs, backing: &Path, bucket: &str, units: &Path) -> R
         .words()
         .into_iter()
         .chain(args.with_uuid.then(|| "--with-uuid".to_owned()))
+        .chain(args.apple_double.then(|| "--apple-double".to_owned()))
         .map(|it| format!(" {}", systemd::quote(&it)))
         .collect();
     let text = format!(

@@ -1,43 +1,83 @@
 //! `enfilade nas list` and `enfilade nas forget`.
 
+use std::time::Duration;
+
 use anyhow::{Context as _, Result, bail, ensure};
-use enfilade_admin::model::nas::NasVolume;
+use enfilade_admin::model::nas::{NasReport, NasVolume};
 use serde_json::json;
 
 use super::setup::{Setup, remove, revoke};
 use crate::AdminArgs;
-use crate::commands::{client, print, show};
+use crate::commands::{client, print};
 use crate::render::table;
 
-pub(super) async fn list(bucket: &str, admin: &AdminArgs) -> Result<()> {
-    show(
-        admin,
-        &format!("buckets/{bucket}/nas"),
-        |volumes: &Vec<NasVolume>| {
-            let row = |one: &NasVolume| {
-                let mode = if one.attached {
-                    "attached"
-                } else {
-                    "read-only"
-                };
-                vec![
-                    one.volume.to_string(),
-                    mode.to_owned(),
-                    one.epoch.to_string(),
-                    one.user.clone(),
-                ]
-            };
-            let titles = ["VOLUME", "MODE", "EPOCH", "USER"]
-                .map(str::to_owned)
-                .to_vec();
-            table(
-                &std::iter::once(titles)
-                    .chain(volumes.iter().map(row))
-                    .collect::<Vec<_>>(),
-            )
+/// A server reports every few seconds, and counts as silent after this time.
+const SILENCE_MS: u64 = 30_000;
+
+/// The most urgent fact about a volume.
+fn condition(report: &NasReport) -> String {
+    let age = |seconds| humantime::format_duration(Duration::from_secs(seconds));
+    let state = match (report.contact, &report.state) {
+        (Some(contact), _) if contact.stopped => return "stopped".to_owned(),
+        (Some(contact), _) if contact.age_ms > SILENCE_MS => {
+            return format!("silent for {}", age(contact.age_ms / 1000));
+        }
+        (_, Some(state)) if report.state_age_ms <= Some(SILENCE_MS) => state,
+        _ => return "unknown".to_owned(),
+    };
+    let faults = [
+        &state.fault,
+        &state.upload_fault,
+        &state.catalog_fault,
+        &state.space_fault,
+    ];
+    match (faults.into_iter().flatten().next(), &state.following) {
+        (Some(fault), _) => format!("failing: {fault}"),
+        (None, Some(following)) => match following.lag_seconds {
+            Some(seconds) => format!("shows the state of {} ago", age(seconds)),
+            None => "waits for its first catalog".to_owned(),
         },
-    )
-    .await
+        (None, None) if state.pending_files > 0 => {
+            format!("{} files pending", state.pending_files)
+        }
+        (None, None) => "running".to_owned(),
+    }
+}
+
+pub(super) async fn list(bucket: &str, admin: &AdminArgs) -> Result<()> {
+    let client = client(admin)?;
+    let path = format!("buckets/{bucket}/nas");
+    let reports: Vec<NasReport> = match client.get(&format!("{path}/reports")).await {
+        Ok(reports) => reports,
+        // A cluster of a former release has only the registrations.
+        Err(_) => client.get(&path).await?,
+    };
+    print(admin, &reports, || {
+        let row = |one: &NasReport| {
+            let mode = if one.attached {
+                "attached"
+            } else {
+                "read-only"
+            };
+            let server = one
+                .state
+                .as_ref()
+                .map(|it| format!("{}:{}", it.host, it.mount_point));
+            vec![
+                one.volume.to_string(),
+                mode.to_owned(),
+                one.epoch.to_string(),
+                one.user.clone(),
+                server.unwrap_or_default(),
+                condition(one),
+            ]
+        };
+        let titles = ["VOLUME", "MODE", "EPOCH", "USER", "SERVER", "STATE"];
+        let titles = Vec::from(titles.map(str::to_owned));
+        table(&Vec::from_iter(
+            [titles].into_iter().chain(reports.iter().map(row)),
+        ))
+    })
 }
 
 pub(super) async fn forget(

@@ -109,6 +109,7 @@ impl Setup<'_> {
             id: kept.map_or_else(|| Env::real().random.next_u64() >> 16, |kept| kept.id),
             epoch: kept.map_or(1, |kept| kept.epoch),
             read_only,
+            follows: false,
             restoring: false,
             s3: String::new(),
             admin: self.client.url().to_owned(),
@@ -134,24 +135,42 @@ impl Setup<'_> {
         Ok(cluster)
     }
 
+    fn check_renewal(
+        &self,
+        (folder, kept): (&Folder, &Config),
+        read_only: bool,
+        follows: bool,
+    ) -> Result<()> {
+        let name = folder.path().display();
+        ensure!(
+            kept.bucket == self.bucket,
+            "{name} is the volume of bucket {}: choose another folder",
+            kept.bucket
+        );
+        ensure!(
+            !kept.restoring,
+            "the restore into {name} is unfinished: repeat `enfilade nas {}`",
+            if kept.follows { "promote" } else { "restore" }
+        );
+        ensure!(
+            read_only || !kept.read_only,
+            "{name} is a read-only volume: choose another folder, or make a follower the writer \
+             with `enfilade nas promote`"
+        );
+        ensure!(
+            !follows || kept.read_only,
+            "cannot follow in {name}: it is a writable volume, whose files may have no other \
+             copy. Choose an empty folder"
+        );
+        Ok(())
+    }
+
     /// Makes a folder a volume, or renews the registration of one. A writable one stays writable.
-    pub(crate) async fn init(&self, path: &Path, read_only: bool) -> Result<Config> {
+    pub(crate) async fn init(&self, path: &Path, read_only: bool, follows: bool) -> Result<Config> {
         let (folder, bucket) = (lock(path)?, self.bucket);
         let (kept, name) = (folder.config()?, folder.path().display());
         if let Some(kept) = &kept {
-            ensure!(
-                kept.bucket == bucket,
-                "{name} is the volume of bucket {}: choose another folder",
-                kept.bucket
-            );
-            ensure!(
-                !kept.restoring,
-                "the restore into {name} is unfinished: repeat `enfilade nas restore`"
-            );
-            ensure!(
-                read_only || !kept.read_only,
-                "{name} is a read-only volume: choose another folder"
-            );
+            self.check_renewal((&folder, kept), read_only, follows)?;
         }
         let read_only = kept.as_ref().map_or(read_only, |kept| kept.read_only);
         let is_copy = kept.is_some() && folder.is_copy()?;
@@ -174,6 +193,7 @@ impl Setup<'_> {
         // A copy gets a new key. It fences its original, unless both only read.
         let own = kept.as_ref().filter(|_| !is_copy);
         let mut config = self.describe(own, &account, read_only).await?;
+        config.follows = follows || kept.as_ref().is_some_and(|kept| kept.follows);
         if let Some(original) = kept.as_ref().filter(|_| !read_only) {
             (config.id, config.epoch) = (original.id, original.epoch);
         }
@@ -208,7 +228,7 @@ impl Setup<'_> {
         match &marker {
             Some(old) if is_new && !old.ended => bail!(
                 "cannot create a volume: bucket {0} holds the files of volume {1}, which was not \
-                 detached. Take it over with `enfilade nas restore {0}`, use the bucket read-only, \
+                 detached. Take it over with `enfilade nas restore {0}`, follow it with --follow, \
                  or give that volume's names up with `enfilade nas forget {0} --force`",
                 self.bucket,
                 old.volume
@@ -259,8 +279,8 @@ impl Setup<'_> {
         bail!(
             "cannot take over the volume of bucket {bucket}: its server {doubt}. That server would \
              refuse all writes, and could not read its stubs. For deleted files, use \
-             `enfilade nas recover` there. Otherwise stop its mount first, or give `nas restore` \
-             or `nas init` the flag --force"
+             `enfilade nas recover` there. Otherwise stop its mount first, or give this command \
+             the flag --force"
         )
     }
 
@@ -326,12 +346,16 @@ impl VolumeArgs {
     }
 }
 
-pub(super) async fn run_init(args: &VolumeArgs, read_only: bool) -> Result<()> {
+pub(super) async fn run_init(args: &VolumeArgs, read_only: bool, follows: bool) -> Result<()> {
     let client = client(&args.admin)?;
-    let config = args.setup(&client).init(&args.backing, read_only).await?;
+    let config = args
+        .setup(&client)
+        .init(&args.backing, read_only, follows)
+        .await?;
     let summary = json!({
         "bucket": config.bucket, "volume": config.id, "epoch": config.epoch, "user": config.user,
-        "read_only": config.read_only, "backing": args.backing.to_string_lossy(),
+        "read_only": config.read_only, "follows": config.follows,
+        "backing": args.backing.to_string_lossy(),
     });
     print(&args.admin, &summary, || {
         let folder = quote(&args.backing);

@@ -1,13 +1,14 @@
 //! The commands that a mounted volume runs, with their progress and results.
 
+use std::collections::BTreeMap;
 use std::fmt::Write as _;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::{Result, ensure};
 use clap::Args;
 use enfilade_nas::PathState;
-use enfilade_nas::control::{self, Command, Event, Health, Report};
+use enfilade_nas::control::{self, Command, Event, Following, Health, Owner, Report};
 use enfilade_placement::units::ByteSize;
 use indicatif::{ProgressBar, ProgressStyle};
 use serde_json::json;
@@ -22,10 +23,24 @@ const PROBLEMS_MAX: usize = 10_000;
 #[derive(Debug, Args)]
 pub struct PathArgs {
     /// The mount point of a volume, or a file or folder below it.
-    path: PathBuf,
+    pub(super) path: PathBuf,
     /// Prints JSON.
     #[arg(long)]
     json: bool,
+}
+
+/// The files for which a command has failed.
+#[derive(Default)]
+pub(super) struct Problems(Vec<serde_json::Value>);
+
+impl Problems {
+    pub(super) fn add(&mut self, path: &Path, error: &str) {
+        let path = path.to_string_lossy();
+        eprintln!("{}", printable(&format!("{path}: {error}")));
+        if self.0.len() < PROBLEMS_MAX {
+            self.0.push(json!({"path": path, "error": error}));
+        }
+    }
 }
 
 impl PathArgs {
@@ -38,7 +53,7 @@ impl PathArgs {
         } else {
             ProgressBar::new(0)
         };
-        let (bar, mut problems, mut is_open) = (bar.with_style(style), Vec::new(), true);
+        let (bar, mut problems, mut is_open) = (bar.with_style(style), Problems::default(), true);
         let (is_search, mut has_waited) = (matches!(command, Command::Find(_)), false);
         let report = control::call(&self.path, command, &mut |event| {
             match event {
@@ -49,11 +64,7 @@ impl PathArgs {
                     bar.set_position(done.bytes);
                 }
                 Event::Problem(path, error) => {
-                    let path = root.join(path).to_string_lossy().into_owned();
-                    bar.suspend(|| eprintln!("{}", printable(&format!("{path}: {error}"))));
-                    if problems.len() < PROBLEMS_MAX {
-                        problems.push(json!({"path": path, "error": error}));
-                    }
+                    bar.suspend(|| problems.add(&root.join(path), &error))
                 }
                 Event::Waiting(reason) if !std::mem::replace(&mut has_waited, true) => {
                     bar.suspend(|| eprintln!("waiting for up to 10 minutes: {reason}"));
@@ -76,13 +87,17 @@ impl PathArgs {
         if is_search {
             return if is_open { report.map(drop) } else { Ok(()) };
         }
-        let report = report?;
+        self.finish(&report?, problems)
+    }
+
+    /// Prints the result, and fails if any file has.
+    pub(super) fn finish(&self, report: &Report, problems: Problems) -> Result<()> {
         if self.json {
-            let mut value = serde_json::to_value(&report)?;
-            value["problems"] = problems.into();
+            let mut value = serde_json::to_value(report)?;
+            value["problems"] = problems.0.into();
             say(&format!("{}\n", printable_json(&format!("{value:#}"))))?;
         } else {
-            say(&render(&report))?;
+            say(&render(report))?;
         }
         let failed = report.files.get("failed").map_or(0, |count| count.files);
         ensure!(
@@ -94,6 +109,9 @@ impl PathArgs {
 }
 
 fn render(report: &Report) -> String {
+    if let Some(owners) = &report.owners {
+        return by_owner(owners);
+    }
     let mut lines = Vec::new();
     for (label, count) in &report.files {
         let size = ByteSize::bytes(count.bytes).to_string();
@@ -114,6 +132,50 @@ fn render(report: &Report) -> String {
         let _ = writeln!(text, "{}", printable(line));
         text
     })
+}
+
+/// The owner of the most bytes comes first.
+fn by_owner(owners: &BTreeMap<u32, Owner>) -> String {
+    let mut owners = Vec::from_iter(owners);
+    owners.sort_by_key(|(_, owner)| std::cmp::Reverse(owner.total.bytes));
+    let size = |bytes| ByteSize::bytes(bytes).to_string();
+    let row = |(id, owner): (&u32, &Owner)| {
+        let migrated = owner.files.get("migrated").map_or(0, |count| count.bytes);
+        vec![
+            owner.name.clone().unwrap_or_default(),
+            id.to_string(),
+            owner.total.files.to_string(),
+            size(owner.total.bytes),
+            size(owner.total.bytes - migrated),
+            size(migrated),
+        ]
+    };
+    let titles = ["OWNER", "UID", "FILES", "SIZE", "LOCAL", "MIGRATED"];
+    let titles = Vec::from(titles.map(str::to_owned));
+    table(&Vec::from_iter(
+        [titles].into_iter().chain(owners.into_iter().map(row)),
+    ))
+}
+
+fn following(state: &Following) -> Vec<String> {
+    let lag = Duration::from_secs(state.lag_seconds.unwrap_or(0));
+    let shown = state.catalog_ms.map_or("nothing yet".to_owned(), |ms| {
+        let lag = humantime::format_duration(lag);
+        format!("the writer's files as of {}, {lag} ago", time(ms))
+    });
+    let part = if state.updating {
+        ", and a part of a later state"
+    } else {
+        ""
+    };
+    let waiting = state
+        .waiting
+        .iter()
+        .map(|cause| format!("           {cause}"));
+    [format!("Shows      {shown}{part}")]
+        .into_iter()
+        .chain(waiting)
+        .collect()
 }
 
 /// With milliseconds, so that `--at` chooses exactly that state.
@@ -190,7 +252,13 @@ fn health(volume: &Health) -> Vec<String> {
             format!("           {} failing: {cause}", volume.failing_files),
         );
     }
+    if let Some(state) = &volume.following {
+        lines.splice(3.., following(state));
+    }
     lines.extend((volume.catalog_fault.iter()).map(|cause| format!("           failing: {cause}")));
+    if volume.audit_drops > 0 {
+        lines.push(format!("Access log has lost {} events", volume.audit_drops));
+    }
     let unusable = volume.unusable_keys.iter();
     lines.extend(unusable.map(|(key, reason)| format!("No file    for the key {key}: {reason}")));
     lines

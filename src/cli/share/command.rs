@@ -18,6 +18,7 @@ use crate::commands::{client, print, say};
 use crate::nas::mount::Policy;
 use crate::nas::setup::{Setup, key_of};
 use crate::share::access::{self, Key};
+use crate::share::ganesha::Export;
 use crate::share::{self, Protocol, Share, smb, systemd, volume};
 
 /// Subcommands of `share`.
@@ -99,6 +100,8 @@ pub struct NfsArgs {
     /// docs/guides/nas.md.
     #[arg(long)]
     writable: bool,
+    #[command(flatten)]
+    export: Export,
 }
 
 /// Runs `enfilade share`.
@@ -107,10 +110,22 @@ pub(crate) async fn run(command: ShareCommand) -> Result<()> {
         ShareCommand::Smb(args) => {
             let password = args.password_file.as_deref().map(password).transpose()?;
             let login = (args.user, password);
-            set_up(Protocol::Smb, args.share, !args.read_only, login).await
+            set_up(
+                (Protocol::Smb, Export::default()),
+                args.share,
+                !args.read_only,
+                login,
+            )
+            .await
         }
         ShareCommand::Nfs(args) => {
-            set_up(Protocol::Nfs, args.share, args.writable, Default::default()).await
+            set_up(
+                (Protocol::Nfs, args.export),
+                args.share,
+                args.writable,
+                Default::default(),
+            )
+            .await
         }
         ShareCommand::Run { folder } => {
             let share = Share::load(&folder)?.with_context(|| {
@@ -134,7 +149,7 @@ pub(crate) async fn run(command: ShareCommand) -> Result<()> {
 }
 
 async fn set_up(
-    protocol: Protocol,
+    (protocol, export): (Protocol, Export),
     args: ShareArgs,
     writable: bool,
     (smb_user, password): (String, Option<String>),
@@ -179,6 +194,7 @@ async fn set_up(
         key,
         smb_user,
         nas: args.nas.then(|| args.policy.clone()),
+        export,
     };
     share.save(&folder)?;
     if !args.nas {
@@ -224,7 +240,9 @@ async fn identify(
             force,
             opts_in,
         };
-        let config = setup.init(&folder.join(volume::BACKING), !writable).await?;
+        let config = setup
+            .init(&folder.join(volume::BACKING), !writable, false)
+            .await?;
         return Ok((config.s3.clone(), key_of(&config)));
     }
     let found: BucketAccess = client.get(&format!("buckets/{bucket}/access")).await?;

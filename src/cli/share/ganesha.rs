@@ -1,21 +1,54 @@
 //! NFSv3 and NFSv4 by a private NFS-Ganesha, on one port and without the machine's rpcbind.
 
 use std::ffi::CString;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
+use clap::Args;
 use enfilade_host::files::{self, Secrecy};
+use ipnet::IpNet;
 use rustix::mount::{MountPropagationFlags, mount_bind, mount_change};
 use rustix::thread::{UnshareFlags, unshare_unsafe};
+use serde::{Deserialize, Serialize};
 use tokio::io::{self, AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 use tokio::process::Command;
 
 use super::Share;
 use super::programs::{self, Servers};
+
+/// The clients of an NFS share, and the rights of their root.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Args, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Export {
+    /// Serves only this network or address; may be repeated [default: all]. Needs --nas.
+    #[arg(long, value_name = "CIDR", value_parser = network_text, requires = "nas")]
+    pub(super) allow: Vec<String>,
+    /// Treats a client's root as the user and group 65534. Needs --nas.
+    #[arg(long, requires = "nas")]
+    root_squash: bool,
+}
+
+fn network(text: &str) -> Option<IpNet> {
+    let host = || text.parse::<IpAddr>().ok().map(IpNet::from);
+    text.parse().ok().or_else(host)
+}
+
+fn network_text(text: &str) -> Result<String, &'static str> {
+    let found = network(text).map(|it| it.to_string());
+    found.ok_or("expected a network or an address, such as 10.0.0.0/24")
+}
+
+impl Export {
+    /// Ganesha sees only loopback, so the forwarder decides.
+    fn admits(&self, client: IpAddr) -> bool {
+        let mut networks = self.allow.iter().filter_map(|text| network(text));
+        self.allow.is_empty() || networks.any(|it| it.contains(&client.to_canonical()))
+    }
+}
 
 /// The RPC program of the MOUNT protocol.
 const MOUNT: u32 = 100_005;
@@ -83,15 +116,24 @@ pub(super) async fn start(
         .with_context(|| format!("cannot serve NFS (the log is {})", log.display()))?;
     let listener = TcpListener::bind(share.listen).await;
     let listener = listener.with_context(|| format!("cannot listen on {}", share.listen))?;
-    tokio::spawn(async move {
-        loop {
-            match listener.accept().await {
-                Ok((client, _)) => drop(tokio::spawn(forward(client, nfs, mount))),
-                Err(_) => tokio::time::sleep(Duration::from_millis(100)).await,
-            }
-        }
-    });
+    tokio::spawn(admit(listener, share.export.clone(), (nfs, mount)));
     Ok(())
+}
+
+async fn admit(listener: TcpListener, export: Export, (nfs, mount): (SocketAddr, SocketAddr)) {
+    let mut refused = None;
+    loop {
+        match listener.accept().await {
+            Ok((client, from)) if export.admits(from.ip()) => {
+                tokio::spawn(forward(client, nfs, mount));
+            }
+            Ok((_, from)) if refused.replace(from.ip()) != Some(from.ip()) => {
+                tracing::warn!(client = %from.ip(), "refused an NFS client that --allow lacks");
+            }
+            Ok(_) => {}
+            Err(_) => tokio::time::sleep(Duration::from_millis(100)).await,
+        }
+    }
 }
 
 /// Stands in for rpcbind, without which Ganesha refuses to serve NFSv3: each call returns true.
@@ -133,6 +175,10 @@ async fn forward(mut client: TcpStream, nfs: SocketAddr, mount: SocketAddr) -> i
 fn config(share: &Share, folder: &Path, (nfs, mount): (SocketAddr, SocketAddr)) -> String {
     let (nfs, mount, folder) = (nfs.port(), mount.port(), folder.display());
     let access = if share.writable { "RW" } else { "RO" };
+    let squash = match share.export.root_squash {
+        true => "Root_Squash",
+        false => "No_Root_Squash",
+    };
     format!(
         "# Written by `enfilade share` at every start.
 NFS_CORE_PARAM {{
@@ -148,9 +194,41 @@ LOG {{ Default_Log_Level = WARN; }}
 EXPORT {{
   Export_Id = 1; Path = \"{folder}/mount\"; Pseudo = \"/\";
   Protocols = 3, 4; Transports = TCP; SecType = sys;
-  Access_Type = {access}; Squash = No_Root_Squash; Attr_Expiration_Time = 0;
+  Access_Type = {access}; Attr_Expiration_Time = 0;
+  Squash = {squash}; Anonymous_Uid = 65534; Anonymous_Gid = 65534;
   FSAL {{ Name = VFS; }}
 }}
 "
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_named_networks_are_admitted_however_a_client_connects() {
+        let export = Export {
+            allow: Vec::from(["10.1.0.9/16", "fd00::7"].map(|it| network_text(it).unwrap())),
+            root_squash: false,
+        };
+        for (client, is_admitted) in [
+            ("10.1.2.3", true),
+            ("::ffff:10.1.2.3", true),
+            ("fd00::7", true),
+            ("10.2.0.1", false),
+            ("fd00::8", false),
+        ] {
+            assert_eq!(
+                export.admits(client.parse().unwrap()),
+                is_admitted,
+                "{client}"
+            );
+        }
+        assert!(
+            ["", "10.0.0.0/33", "host", "*"]
+                .iter()
+                .all(|it| network(it).is_none())
+        );
+    }
 }

@@ -67,6 +67,8 @@ pub(crate) struct Share {
     /// The policy of its NAS volume, if it has one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) nas: Option<Policy>,
+    #[serde(default)]
+    export: ganesha::Export,
 }
 
 impl Share {
@@ -95,7 +97,8 @@ impl Share {
             let listen = self.listen;
             format!("cannot listen on {listen}; choose another address with --listen")
         })?;
-        if self.protocol == Protocol::Nfs && !self.listen.ip().is_loopback() {
+        let is_open = !self.listen.ip().is_loopback() && self.export.allow.is_empty();
+        if self.protocol == Protocol::Nfs && is_open {
             tracing::warn!(
                 address = %self.listen,
                 "NFS has no authentication: every host that reaches this address can use the share"

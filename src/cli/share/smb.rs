@@ -38,9 +38,11 @@ pub(super) fn check_samba_with_modules() -> Result<()> {
     let modules = build
         .lines()
         .find_map(|line| line.trim().strip_prefix("MODULESDIR: "));
+    let has = |folder, name| Path::new(folder).join(format!("vfs/{name}.so")).exists();
     ensure!(
-        modules.is_none_or(|folder| Path::new(folder).join("vfs/streams_xattr.so").exists()),
-        "cannot run the share: Samba lacks streams_xattr. Install the package samba-vfs-modules"
+        modules.is_none_or(|folder| ["streams_xattr", "fruit"].iter().all(|it| has(folder, it))),
+        "cannot run the share: Samba lacks streams_xattr or fruit. Install the package \
+         samba-vfs-modules"
     );
     Ok(())
 }
@@ -145,7 +147,16 @@ ea support = no
 store dos attributes = no
 ";
 
-const VOLUME_OPTIONS: &str = "vfs objects = streams_xattr acl_xattr\n";
+/// Resource forks go to `._` files, because an attribute is too small. Finder data stays a stream,
+/// and the `._` files that clients write stay as they are. A listing opens no fork, which could
+/// recall it.
+const VOLUME_OPTIONS: &str = "vfs objects = fruit streams_xattr acl_xattr
+fruit:resource = file
+fruit:metadata = stream
+fruit:veto_appledouble = no
+fruit:convert_adouble = no
+readdir_attr:aapl_rsize = no
+";
 
 fn config(share: &Share, folder: &Path, runtime: &Path) -> String {
     let (folder, runtime, bucket) = (folder.display(), runtime.display(), &share.bucket);
@@ -182,6 +193,7 @@ load printers = no
 disable spoolss = yes
 usershare path =
 smb2 leases = {leases}
+fruit:nfs_aces = no
 
 [{name}]
 path = {folder}/mount

@@ -30,7 +30,10 @@ pub(super) async fn serve(
     let (mut daemon, mount) = (programs::command(program), folder.join("mount"));
     daemon
         .args(["nas", "mount", "--supervised"])
-        .args((share.protocol == Protocol::Nfs).then_some("--with-uuid"))
+        .arg(match share.protocol {
+            Protocol::Smb => "--apple-double",
+            Protocol::Nfs => "--with-uuid",
+        })
         .args(policy.words());
     daemon.arg(folder.join(BACKING)).arg(&mount);
     let runtime = smb::RuntimeFolder::create()?;

@@ -149,7 +149,7 @@ impl Registry {
     }
 }
 
-fn describe(volume: &Volume) -> NasVolume {
+pub(super) fn describe(volume: &Volume) -> NasVolume {
     let user = volume.principal.rsplit('/').next().unwrap_or_default();
     NasVolume {
         volume: volume.id,
@@ -269,7 +269,7 @@ async fn changes(
     let (registry, volume) = Registry::of_caller(&cluster, &name, &parts, request.volume).await?;
     audit::omit(&parts);
     // Servers of former releases report their presence in no other way.
-    cluster.admin.record_contact(&volume, false);
+    cluster.admin.record_contact(&volume, false, None);
     let (work, queue) = (cluster.metadata.work(), Queue::Changes(request.volume));
     acknowledge(&cluster, queue, &request.acknowledge).await?;
     let (mut keys, mut positions) = (BTreeSet::new(), Vec::new());

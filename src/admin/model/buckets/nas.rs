@@ -67,6 +67,76 @@ pub struct NasPresence {
     /// Whether this is the server's last request.
     #[serde(default)]
     pub stopped: bool,
+    /// The volume's state, in some of the reports.
+    #[serde(default)]
+    pub state: Option<NasState>,
+}
+
+/// The state of a mounted volume, as its server reports it.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct NasState {
+    /// The server's host name.
+    pub host: String,
+    pub mount_point: String,
+    /// Why the volume cannot follow the bucket.
+    pub fault: Option<String>,
+    /// The used bytes of the backing file system.
+    pub used_bytes: u64,
+    /// Its size.
+    pub total_bytes: u64,
+    /// Why the fill stays above the high watermark.
+    pub space_fault: Option<String>,
+    /// The files that wait for their upload.
+    pub pending_files: u64,
+    /// Those whose last upload has failed.
+    pub failing_files: u64,
+    /// The cause, for the oldest of them.
+    pub upload_fault: Option<String>,
+    /// Why the last catalog has failed.
+    pub catalog_fault: Option<String>,
+    /// The age of the oldest write that the bucket lacks.
+    pub data_age_seconds: u64,
+    /// The same for names and attributes.
+    pub names_age_seconds: u64,
+    /// The objects that cannot be shown as files, up to 1000.
+    pub unusable_keys: u64,
+    /// The events that the access log has lost since the mount.
+    pub audit_drops: u64,
+    /// `null` unless it is a read-only volume that follows a writer.
+    pub following: Option<NasFollowing>,
+}
+
+/// The progress of a volume that follows a writer.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct NasFollowing {
+    /// The Unix time, in milliseconds, of the catalog that it shows; `null` before the first.
+    pub catalog_ms: Option<u64>,
+    /// The age of that catalog.
+    pub lag_seconds: Option<u64>,
+    /// Why a newer catalog is not shown.
+    pub waiting: Option<String>,
+}
+
+/// A volume, with the last report of its server.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct NasReport {
+    /// The volume's id.
+    pub volume: u64,
+    pub epoch: u32,
+    pub user: String,
+    /// Whether it stores its files in the bucket.
+    pub attached: bool,
+    /// Its last request; `null` if no process that responds has had one since it started.
+    #[serde(default)]
+    pub contact: Option<NasContact>,
+    /// Its last state; `null` if none is known.
+    #[serde(default)]
+    pub state: Option<NasState>,
+    /// The milliseconds since that arrived.
+    #[serde(default)]
+    pub state_age_ms: Option<u64>,
 }
 
 /// The last request of a volume's server.
@@ -78,7 +148,7 @@ pub struct NasContact {
     pub stopped: bool,
 }
 
-/// What the processes of the cluster know of the server of a bucket's attached volume.
+/// The server of a bucket's attached volume, as the processes of the cluster know it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct NasServer {
     /// `null` if no process has heard from it since that process started.

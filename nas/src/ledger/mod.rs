@@ -1,5 +1,7 @@
 //! The versions that the volume knows, and the uploads whose outcome it may not know.
 
+mod side;
+
 use std::ops::Bound;
 use std::sync::Arc;
 
@@ -12,6 +14,7 @@ use redb::{
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+pub(crate) use self::side::Side;
 use crate::filesystem::{FileId, FileSystem};
 use crate::mark::Object;
 
@@ -287,6 +290,13 @@ impl Ledger {
     /// Commits an edit that a crash may undo.
     pub(crate) fn note(&self, edit: impl FnOnce(&mut Edit<'_>) -> Result<()>) -> Result<()> {
         self.with(|database| transact(database, Durability::None, edit))
+    }
+
+    /// Empties the ledger of a volume that only reads, but for its side tables.
+    pub(crate) fn forget_versions(&self) -> Result<()> {
+        self.clear(&Side::<Known>::new(VERSIONS))?;
+        self.clear(&Side::<Vec<FileId>>::new(SHARERS))?;
+        self.edit(|edit| edit.advance(|progress| *progress = Progress::default()))
     }
 
     /// Makes all edits durable.
