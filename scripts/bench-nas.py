@@ -2,6 +2,8 @@
 """Measures a NAS volume beside plain XFS, a direct GET, s3fs and `rclone mount`.
 
     bench-nas.py ENFILADE speed RCLONE
+    bench-nas.py ENFILADE frames FORMER_ENFILADE [MIB]
+    bench-nas.py ENFILADE audit
     bench-nas.py ENFILADE memory [FILES]
     bench-nas.py ENFILADE history [FILES]
 
@@ -16,9 +18,10 @@ import statistics
 import subprocess
 import sys
 import tempfile
+import threading
 import time
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
 from pathlib import Path
 
@@ -26,7 +29,9 @@ import boto3
 
 USER, SECRET, MIB, ROUNDS = "benchroot", "benchpassword", 1024, 5
 ENVIRONMENT = os.environ | {
-    **dict.fromkeys(["ENFILADE_ROOT_USER", "AWS_ACCESS_KEY_ID", "AWSACCESSKEYID"], USER),
+    **dict.fromkeys(
+        ["ENFILADE_ROOT_USER", "AWS_ACCESS_KEY_ID", "AWSACCESSKEYID"], USER
+    ),
     **dict.fromkeys(["ENFILADE_ROOT_PASSWORD", "AWS_SECRET_ACCESS_KEY"], SECRET),
     "AWSSECRETACCESSKEY": SECRET,
     "ENFILADE_LOG": "error",
@@ -40,7 +45,9 @@ def free_port() -> int:
 
 
 def run(*words: object) -> None:
-    subprocess.run(list(map(str, words)), env=ENVIRONMENT, stdout=subprocess.DEVNULL, check=True)
+    subprocess.run(
+        list(map(str, words)), env=ENVIRONMENT, stdout=subprocess.DEVNULL, check=True
+    )
 
 
 def listens(port: int) -> bool:
@@ -70,7 +77,9 @@ def serving(serves: Callable[[], bool], *words: object) -> Iterator[int]:
             process.terminate()
 
 
-def compare(title: str, sides: dict[str, Callable[[], None]], before: Callable[[], None]) -> None:
+def compare(
+    title: str, sides: dict[str, Callable[[], None]], before: Callable[[], None]
+) -> None:
     """Prints the median time of each side, and the speed of the first relative to it."""
     times: dict[str, list[float]] = {name: [] for name in sides}
     for _ in range(ROUNDS):
@@ -82,8 +91,13 @@ def compare(title: str, sides: dict[str, Callable[[], None]], before: Callable[[
     own = next(iter(times.values()))
     print(title)
     for name, other in times.items():
-        ratio = statistics.median(theirs / ours for ours, theirs in zip(own, other, strict=True))
-        print(f"  {name:14}{statistics.median(other):7.2f} s   volume at {ratio:.2f}", flush=True)
+        ratio = statistics.median(
+            theirs / ours for ours, theirs in zip(own, other, strict=True)
+        )
+        print(
+            f"  {name:14}{statistics.median(other):7.2f} s   volume at {ratio:.2f}",
+            flush=True,
+        )
 
 
 def read(path: Path) -> None:
@@ -91,7 +105,15 @@ def read(path: Path) -> None:
 
 
 def write(path: Path) -> None:
-    run("dd", "if=/dev/zero", f"of={path}", "bs=1M", f"count={MIB}", "conv=fsync", "status=none")
+    run(
+        "dd",
+        "if=/dev/zero",
+        f"of={path}",
+        "bs=1M",
+        f"count={MIB}",
+        "conv=fsync",
+        "status=none",
+    )
 
 
 def resident(mount: Path, plain: Path) -> None:
@@ -101,13 +123,19 @@ def resident(mount: Path, plain: Path) -> None:
         os.sync()
 
     files = {"volume": mount / "large", "XFS": plain / "large"}
-    compare("write and sync 1 GiB", {k: partial(write, v) for k, v in files.items()}, clear)
+    compare(
+        "write and sync 1 GiB", {k: partial(write, v) for k, v in files.items()}, clear
+    )
     write(files["volume"])
-    compare("read 1 GiB, cached", {k: partial(read, v) for k, v in files.items()}, lambda: None)
+    compare(
+        "read 1 GiB, cached",
+        {k: partial(read, v) for k, v in files.items()},
+        lambda: None,
+    )
     clear()
 
 
-def small_files(mount: Path, plain: Path, folder: Path) -> None:
+def small_files(mount: Path, plain: Path, folder: Path, other: str = "XFS") -> None:
     port, samba, frames = free_port(), folder / "samba", folder / "frames"
     for path in (samba, frames):
         path.mkdir()
@@ -115,21 +143,48 @@ def small_files(mount: Path, plain: Path, folder: Path) -> None:
         (frames / f"{number:04}.exr").write_bytes(os.urandom(16384))
     places = ["private dir", "ncalrpc dir"]
     places += [f"{name} directory" for name in ("lock", "state", "cache", "pid")]
-    lines = ["[global]", *(f"{name} = {samba}" for name in places), f"log file = {samba}/log"]
+    lines = [
+        "[global]",
+        *(f"{name} = {samba}" for name in places),
+        f"log file = {samba}/log",
+    ]
     lines += [f"smb ports = {port}", "interfaces = lo", "bind interfaces only = yes"]
-    lines += ["map to guest = bad user", "guest account = root", "guest ok = yes", "writable = yes"]
+    lines += [
+        "map to guest = bad user",
+        "guest account = root",
+        "guest ok = yes",
+        "writable = yes",
+    ]
     lines += ["vfs objects = streams_xattr acl_xattr", "[volume]", f"path = {mount}"]
-    (samba / "smb.conf").write_text("\n".join([*lines, "[XFS]", f"path = {plain}", ""]))
+    (samba / "smb.conf").write_text(
+        "\n".join([*lines, f"[{other}]", f"path = {plain}", ""])
+    )
 
     def put(share: str) -> None:
         name = time.monotonic_ns()
         script = f"prompt; lcd {frames}; mkdir {name}; cd {name}; mput *"
-        command = ["smbclient", f"//127.0.0.1/{share}", "-N", "-p", str(port), "-c", script]
+        command = [
+            "smbclient",
+            f"//127.0.0.1/{share}",
+            "-N",
+            "-p",
+            str(port),
+            "-c",
+            script,
+        ]
         subprocess.run(command, capture_output=True, check=True)
 
-    smbd = ["/usr/sbin/smbd", "--foreground", "--no-process-group", "-s", samba / "smb.conf"]
+    smbd = [
+        "/usr/sbin/smbd",
+        "--foreground",
+        "--no-process-group",
+        "-s",
+        samba / "smb.conf",
+    ]
     with serving(partial(listens, port), *smbd):
-        sides: dict[str, Callable[[], None]] = {k: partial(put, k) for k in ("volume", "XFS")}
+        sides: dict[str, Callable[[], None]] = {
+            k: partial(put, k) for k in ("volume", other)
+        }
         compare("put 500 files of 16 KiB over SMB", sides, os.sync)
 
 
@@ -158,6 +213,88 @@ def streaming(mount: Path, folder: Path, endpoint: str, rclone: str) -> None:
             **{name: partial(read, path / "cold") for name, path in peers.items()},
         }
         compare("stream 1 GiB", sides, lambda: None)
+
+
+class Link:
+    """A relay to a gateway that delays each request by 50 ms, and counts the bytes that return."""
+
+    def __init__(self, port: int) -> None:
+        self.listener = socket.create_server(("127.0.0.1", 0), backlog=512)
+        self.url = f"http://127.0.0.1:{self.listener.getsockname()[1]}"
+        self.received: list[int] = []
+        threading.Thread(target=self.accept, args=(port,), daemon=True).start()
+
+    def accept(self, port: int) -> None:
+        while True:
+            client = self.listener.accept()[0]
+            server = socket.create_connection(("127.0.0.1", port))
+            for ends in ((client, server, True), (server, client, False)):
+                ends[0].setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+                threading.Thread(target=self.pump, args=ends, daemon=True).start()
+
+    def pump(
+        self, source: socket.socket, sink: socket.socket, is_request: bool
+    ) -> None:
+        with suppress(OSError):
+            while data := source.recv(1 << 20):
+                if is_request:
+                    time.sleep(0.05)
+                else:
+                    self.received.append(len(data))
+                sink.sendall(data)
+        with suppress(OSError):
+            sink.shutdown(socket.SHUT_RDWR)
+
+
+@contextmanager
+def mounted(
+    enfilade: str, backing: Path, init: list[str], *flags: object
+) -> Iterator[Path]:
+    """A further volume, whose bucket has the name of its folder."""
+    mount = backing.with_suffix(".mount")
+    run(enfilade, "nas", "init", backing.name, "--backing", backing, *init)
+    with serving(
+        mount.is_mount, enfilade, "nas", "mount", backing, mount, "--supervised", *flags
+    ):
+        yield mount
+
+
+def cold_frames(
+    programs: dict[str, str], disk: Path, port: int, mebibytes: int
+) -> None:
+    """Reads 200 stubs in order. Each round has new ones, and both volumes are idle before it."""
+    keys = {"aws_access_key_id": USER, "aws_secret_access_key": SECRET}
+    s3 = boto3.client(
+        "s3", "us-east-1", endpoint_url=f"http://127.0.0.1:{port}", **keys
+    )
+    body = os.urandom(mebibytes << 20)
+    times: dict[str, list[float]] = {name: [] for name in programs}
+    for turn in range(3):
+        for name, program in programs.items():
+            link, bucket = Link(port), f"{name}{turn}"
+            s3.create_bucket(Bucket=bucket)
+            for number in range(200):
+                s3.put_object(Bucket=bucket, Key=f"shot.{1001 + number}.exr", Body=body)
+            with mounted(program, disk / bucket, ["--s3", link.url]) as mount:
+                run(program, "nas", "sync", mount)
+                link.received.clear()
+                began = time.monotonic()
+                if (
+                    sum(path.read_bytes() == body for path in sorted(mount.iterdir()))
+                    != 200
+                ):
+                    sys.exit("a frame is wrong or missing")
+                times[name].append(time.monotonic() - began)
+                time.sleep(2)
+                fetched = sum(link.received) / (200 * len(body))
+            print(
+                f"  {name:8}{times[name][-1]:7.2f} s, {fetched:.3f} times the bytes",
+                flush=True,
+            )
+    ratios = [former / own for own, former in zip(*times.values(), strict=True)]
+    print(
+        f"200 cold frames of {mebibytes} MiB: {statistics.median(ratios):.1f} times as fast"
+    )
 
 
 def memory(mount: Path, pid: int, count: int) -> None:
@@ -189,18 +326,27 @@ def history(enfilade: str, mount: Path, pid: int, count: int) -> None:
         (folder / f"frame-{number:07}.exr").write_text(str(number))
     seconds("sync", mount)
     for copy in range(9):
-        took = seconds("recover", mount / "show", "--at=0s", "--to", mount / f"copy-{copy}")
+        took = seconds(
+            "recover", mount / "show", "--at=0s", "--to", mount / f"copy-{copy}"
+        )
         print(f"recovery {copy + 1}: {tenth / took:.0f} files a second", flush=True)
     for catalogs in range(1, 4):
         print(f"catalog {catalogs}: {seconds('sync', mount / 'show/shot-0'):.0f} s")
-        print(f"history: {seconds('history', mount / 'copy-4/shot-0/frame-0000000.exr'):.2f} s")
+        print(
+            f"history: {seconds('history', mount / 'copy-4/shot-0/frame-0000000.exr'):.2f} s"
+        )
     report_memory(pid, count)
 
 
 def main(enfilade: str, mode: str, *more: str) -> None:
     with ExitStack() as stack:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
-        disk, mount, s3, admin = folder / "disk", folder / "mount", free_port(), free_port()
+        disk, mount, s3, admin = (
+            folder / "disk",
+            folder / "mount",
+            free_port(),
+            free_port(),
+        )
         disk.mkdir()
         run("truncate", "-s", "8G", folder / "image")
         run("/usr/sbin/mkfs.xfs", "-q", folder / "image")
@@ -211,13 +357,30 @@ def main(enfilade: str, mode: str, *more: str) -> None:
         stack.enter_context(serving(partial(is_ready, admin), *up))
         ENVIRONMENT["ENFILADE_ADMIN"] = f"http://127.0.0.1:{admin}"
         run(enfilade, "nas", "init", "bench", "--backing", disk / "volume")
-        daemon = [enfilade, "nas", "mount", disk / "volume", mount, "--idle=1h", "--supervised"]
+        daemon = [
+            enfilade,
+            "nas",
+            "mount",
+            disk / "volume",
+            mount,
+            "--idle=1h",
+            "--supervised",
+        ]
         pid = stack.enter_context(serving(mount.is_mount, *daemon))
         if mode == "memory":
             memory(mount, pid, int(more[0]) if more else 1_000_000)
             return
         if mode == "history":
             history(enfilade, mount, pid, int(more[0]) if more else 1_000_000)
+            return
+        if mode == "frames":
+            size = int(more[1]) if more[1:] else 2
+            cold_frames({"volume": enfilade, "former": more[0]}, disk, s3, size)
+            return
+        if mode == "audit":
+            flags = ["--idle=1h", "--audit-log", folder / "access.log"]
+            with mounted(enfilade, disk / "logged", [], *flags) as logged:
+                small_files(logged, mount, folder, "unlogged")
             return
         (disk / "plain").mkdir()
         resident(mount, disk / "plain")
@@ -226,6 +389,12 @@ def main(enfilade: str, mode: str, *more: str) -> None:
 
 
 if __name__ == "__main__":
-    if len(sys.argv) < 3 or sys.argv[2] not in ("speed", "memory", "history"):
+    if len(sys.argv) < 3 or sys.argv[2] not in (
+        "speed",
+        "frames",
+        "audit",
+        "memory",
+        "history",
+    ):
         sys.exit(__doc__)
     main(*sys.argv[1:])
