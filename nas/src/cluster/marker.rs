@@ -43,6 +43,15 @@ impl Cluster {
             "{MARKER} is from a newer release: upgrade enfilade"
         );
         let etag = Some(header(&found, "etag").unwrap_or_default().to_owned());
+        // A bucket that was released for a failback gets the catalogs of a later writer.
+        if marker.ended
+            && self.catalog_epoch()? > marker.epoch
+            && let Some(later) = self
+                .marker_of_catalog()?
+                .filter(|it| it.epoch > marker.epoch)
+        {
+            return Ok(Some(Marker { etag, ..later }));
+        }
         let is_replica = found.contains_key(crate::sites::REPLICA);
         Ok(Some(Marker {
             is_replica,

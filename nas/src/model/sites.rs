@@ -373,3 +373,13 @@ fn an_upload_that_never_left_the_first_site_displaces_nothing_on_the_way_back() 
     let listing = sites.listing();
     assert!(listing.starts_with("a=newer a.conflict-") && listing.ends_with("=stranded"));
 }
+
+#[test]
+fn uploads_of_a_promoted_server_without_a_catalog_keep_their_names_in_a_restore() {
+    let mut sites = replicated();
+    sites.promote(None).unwrap();
+    (sites.server.clients).save("a", Action::Save, (1000, 0o644), b"new");
+    sites.server.upload_due();
+    sites.server.restore().unwrap();
+    assert!(sites.listing().starts_with("a=new"));
+}

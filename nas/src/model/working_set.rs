@@ -91,7 +91,7 @@ fn repeated_use_displaces_only_colder_files() {
 }
 
 #[test]
-fn an_owner_recalls_and_pins_until_a_time_and_never_fills_the_disk() {
+fn an_owner_recalls_and_pins_until_a_time_and_never_fills_the_volume() {
     let server = filled();
     let pin = |text: &'static str| (Name::Pin, Some(text.as_bytes()));
     assert_eq!(server.ask(1001, "x", pin("1h")), Some(libc::EPERM));

@@ -17,7 +17,7 @@ use crate::rights::{Digest, Rights};
 use crate::sites::{ORIGINS, Origin, Translator};
 use crate::upload::meta;
 
-/// How an upload that a catalog lacks relates to it.
+/// The relation of an upload to a catalog that lacks it.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Standing {
     Later,
@@ -62,11 +62,15 @@ impl Cluster {
         let translator = after.map(|it| it.translator(self, ledger)).transpose()?;
         let foreign = translator.filter(|it| it.site.is_some());
         let begun_ms = after.map_or(0, |catalog| catalog.manifest.begun_ms);
+        let epoch = after.map_or(0, |catalog| catalog.manifest.epoch);
         let standing = |upload: &Upload| {
             let Some((translator, origin)) = foreign.zip(upload.origin.as_ref()) else {
                 return anyhow::Ok(Standing::Later);
             };
+            let its_epoch = upload.file.split('-').next().and_then(|it| it.parse().ok());
             Ok(match translator.tag_there(&upload.object.key, origin)? {
+                // A server that had taken over here has written no catalog.
+                None if its_epoch > Some(epoch) => Standing::Later,
                 None => Standing::Stranded,
                 Some(_) if origin.written_ms < begun_ms => Standing::Early,
                 Some(_) => Standing::Later,
