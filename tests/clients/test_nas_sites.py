@@ -16,6 +16,8 @@ import nas
 from cluster import wait_for
 from nas import MIB, Volume
 
+CATALOGS_2 = ".enfilade/catalog/0000000002-"
+
 
 @pytest.fixture
 def stack():
@@ -146,7 +148,14 @@ def test_a_follower_at_a_replica_takes_over_and_the_volume_goes_back(
         work(second, standby, 2)
         second.replicate_to(first, "MAIN", "--delete-markers", "--permanent-deletes")
         home = first.volume("home")
-        home.set_up("init", "--follow")
+        wait_for(
+            lambda: (
+                first.s3.list_objects_v2(Bucket="media", Prefix=CATALOGS_2)["KeyCount"]
+                > 2
+            )
+        )
+        assert "not detached" in home.set_up("init", ok=False)
+        home.set_up("init", "--read-only")
         with home.mounted():
             expected, _ = sync(standby, home)
     home.set_up("promote")

@@ -16,6 +16,7 @@ from functools import partial
 from pathlib import Path
 
 import pytest
+from test_discovery import get
 from test_nas import BODY, disk, fails_with, volume  # noqa: F401
 
 import cluster
@@ -274,3 +275,22 @@ b'; mv d/a* d/c; cat d/c; chmod 600 d/c; setfacl -m u:7:r d/c; touch -c d/c; rm 
         (0, "open", "/e", None),
     ]
     assert log.stat().st_mode & 0o777 == 0o600
+
+
+def test_a_monitoring_user_learns_of_a_failing_upload_but_not_of_its_name(
+    server, volume
+):
+    def fault(keys):
+        url = f"{server.url('admin')}/admin/v1/buckets/{volume.bucket}/nas/reports"
+        return (json.loads(get(url, keys=keys))[0]["state"] or {}).get("upload_fault")
+
+    viewer = server.add_user(f"viewer-{volume.bucket[-8:]}", "monitor")
+    server.admin(
+        "quota", "set", "--bucket", volume.bucket, "--bytes", "1KiB", "--force"
+    )
+    server.refresh()
+    with volume.mounted("--idle", "1s"):
+        (volume.path / "secret").write_bytes(BODY)
+        wait_for(lambda: fault(cluster.ROOT))
+        assert "uota" in fault(cluster.ROOT)
+        assert fault(viewer).startswith("(hidden")

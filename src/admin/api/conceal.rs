@@ -19,6 +19,13 @@ pub(super) fn fields(parts: &Parts, resource: &str) -> &'static [&'static str] {
         "jobs" => &["notes", "error", "key", "cause", "subject", "warnings"],
         "replication" => &["notes", "error"],
         "buckets" if parts.uri.path().ends_with("/replication") => &["notes", "error"],
+        "buckets" if parts.uri.path().ends_with("/nas/reports") => &[
+            "fault",
+            "space_fault",
+            "upload_fault",
+            "catalog_fault",
+            "waiting",
+        ],
         "groups" | "status" => &["range", "reasons", "warnings"],
         _ => return &[],
     };

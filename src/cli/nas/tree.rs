@@ -159,7 +159,7 @@ fn by_owner(owners: &BTreeMap<u32, Owner>) -> String {
 
 fn following(state: &Following) -> Vec<String> {
     let lag = Duration::from_secs(state.lag_seconds.unwrap_or(0));
-    let shown = state.catalog_ms.map_or("nothing yet".to_owned(), |ms| {
+    let shown = state.catalog_ms.map_or("no catalog yet".to_owned(), |ms| {
         let lag = humantime::format_duration(lag);
         format!("the writer's files as of {}, {lag} ago", time(ms))
     });
