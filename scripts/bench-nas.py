@@ -29,9 +29,7 @@ import boto3
 
 USER, SECRET, MIB, ROUNDS = "benchroot", "benchpassword", 1024, 5
 ENVIRONMENT = os.environ | {
-    **dict.fromkeys(
-        ["ENFILADE_ROOT_USER", "AWS_ACCESS_KEY_ID", "AWSACCESSKEYID"], USER
-    ),
+    **dict.fromkeys(["ENFILADE_ROOT_USER", "AWS_ACCESS_KEY_ID", "AWSACCESSKEYID"], USER),
     **dict.fromkeys(["ENFILADE_ROOT_PASSWORD", "AWS_SECRET_ACCESS_KEY"], SECRET),
     "AWSSECRETACCESSKEY": SECRET,
     "ENFILADE_LOG": "error",
@@ -45,9 +43,7 @@ def free_port() -> int:
 
 
 def run(*words: object) -> None:
-    subprocess.run(
-        list(map(str, words)), env=ENVIRONMENT, stdout=subprocess.DEVNULL, check=True
-    )
+    subprocess.run(list(map(str, words)), env=ENVIRONMENT, stdout=subprocess.DEVNULL, check=True)
 
 
 def listens(port: int) -> bool:
@@ -77,9 +73,7 @@ def serving(serves: Callable[[], bool], *words: object) -> Iterator[int]:
             process.terminate()
 
 
-def compare(
-    title: str, sides: dict[str, Callable[[], None]], before: Callable[[], None]
-) -> None:
+def compare(title: str, sides: dict[str, Callable[[], None]], before: Callable[[], None]) -> None:
     """Prints the median time of each side, and the speed of the first relative to it."""
     times: dict[str, list[float]] = {name: [] for name in sides}
     for _ in range(ROUNDS):
@@ -91,13 +85,8 @@ def compare(
     own = next(iter(times.values()))
     print(title)
     for name, other in times.items():
-        ratio = statistics.median(
-            theirs / ours for ours, theirs in zip(own, other, strict=True)
-        )
-        print(
-            f"  {name:14}{statistics.median(other):7.2f} s   volume at {ratio:.2f}",
-            flush=True,
-        )
+        ratio = statistics.median(theirs / ours for ours, theirs in zip(own, other, strict=True))
+        print(f"  {name:14}{statistics.median(other):7.2f} s   volume at {ratio:.2f}", flush=True)
 
 
 def read(path: Path) -> None:
@@ -105,15 +94,7 @@ def read(path: Path) -> None:
 
 
 def write(path: Path) -> None:
-    run(
-        "dd",
-        "if=/dev/zero",
-        f"of={path}",
-        "bs=1M",
-        f"count={MIB}",
-        "conv=fsync",
-        "status=none",
-    )
+    run("dd", "if=/dev/zero", f"of={path}", "bs=1M", f"count={MIB}", "conv=fsync", "status=none")
 
 
 def resident(mount: Path, plain: Path) -> None:
@@ -123,15 +104,9 @@ def resident(mount: Path, plain: Path) -> None:
         os.sync()
 
     files = {"volume": mount / "large", "XFS": plain / "large"}
-    compare(
-        "write and sync 1 GiB", {k: partial(write, v) for k, v in files.items()}, clear
-    )
+    compare("write and sync 1 GiB", {k: partial(write, v) for k, v in files.items()}, clear)
     write(files["volume"])
-    compare(
-        "read 1 GiB, cached",
-        {k: partial(read, v) for k, v in files.items()},
-        lambda: None,
-    )
+    compare("read 1 GiB, cached", {k: partial(read, v) for k, v in files.items()}, lambda: None)
     clear()
 
 
@@ -143,48 +118,21 @@ def small_files(mount: Path, plain: Path, folder: Path, other: str = "XFS") -> N
         (frames / f"{number:04}.exr").write_bytes(os.urandom(16384))
     places = ["private dir", "ncalrpc dir"]
     places += [f"{name} directory" for name in ("lock", "state", "cache", "pid")]
-    lines = [
-        "[global]",
-        *(f"{name} = {samba}" for name in places),
-        f"log file = {samba}/log",
-    ]
+    lines = ["[global]", *(f"{name} = {samba}" for name in places), f"log file = {samba}/log"]
     lines += [f"smb ports = {port}", "interfaces = lo", "bind interfaces only = yes"]
-    lines += [
-        "map to guest = bad user",
-        "guest account = root",
-        "guest ok = yes",
-        "writable = yes",
-    ]
+    lines += ["map to guest = bad user", "guest account = root", "guest ok = yes", "writable = yes"]
     lines += ["vfs objects = streams_xattr acl_xattr", "[volume]", f"path = {mount}"]
-    (samba / "smb.conf").write_text(
-        "\n".join([*lines, f"[{other}]", f"path = {plain}", ""])
-    )
+    (samba / "smb.conf").write_text("\n".join([*lines, f"[{other}]", f"path = {plain}", ""]))
 
     def put(share: str) -> None:
         name = time.monotonic_ns()
         script = f"prompt; lcd {frames}; mkdir {name}; cd {name}; mput *"
-        command = [
-            "smbclient",
-            f"//127.0.0.1/{share}",
-            "-N",
-            "-p",
-            str(port),
-            "-c",
-            script,
-        ]
+        command = ["smbclient", f"//127.0.0.1/{share}", "-N", "-p", str(port), "-c", script]
         subprocess.run(command, capture_output=True, check=True)
 
-    smbd = [
-        "/usr/sbin/smbd",
-        "--foreground",
-        "--no-process-group",
-        "-s",
-        samba / "smb.conf",
-    ]
+    smbd = ["/usr/sbin/smbd", "--foreground", "--no-process-group", "-s", samba / "smb.conf"]
     with serving(partial(listens, port), *smbd):
-        sides: dict[str, Callable[[], None]] = {
-            k: partial(put, k) for k in ("volume", other)
-        }
+        sides: dict[str, Callable[[], None]] = {k: partial(put, k) for k in ("volume", other)}
         compare("put 500 files of 16 KiB over SMB", sides, os.sync)
 
 
@@ -232,9 +180,7 @@ class Link:
                 ends[0].setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
                 threading.Thread(target=self.pump, args=ends, daemon=True).start()
 
-    def pump(
-        self, source: socket.socket, sink: socket.socket, is_request: bool
-    ) -> None:
+    def pump(self, source: socket.socket, sink: socket.socket, is_request: bool) -> None:
         with suppress(OSError):
             while data := source.recv(1 << 20):
                 if is_request:
@@ -247,26 +193,18 @@ class Link:
 
 
 @contextmanager
-def mounted(
-    enfilade: str, backing: Path, init: list[str], *flags: object
-) -> Iterator[Path]:
+def mounted(enfilade: str, backing: Path, init: list[str], *flags: object) -> Iterator[Path]:
     """A further volume, whose bucket has the name of its folder."""
     mount = backing.with_suffix(".mount")
     run(enfilade, "nas", "init", backing.name, "--backing", backing, *init)
-    with serving(
-        mount.is_mount, enfilade, "nas", "mount", backing, mount, "--supervised", *flags
-    ):
+    with serving(mount.is_mount, enfilade, "nas", "mount", backing, mount, "--supervised", *flags):
         yield mount
 
 
-def cold_frames(
-    programs: dict[str, str], disk: Path, port: int, mebibytes: int
-) -> None:
+def cold_frames(programs: dict[str, str], disk: Path, port: int, mebibytes: int) -> None:
     """Reads 200 stubs in order. Each round has new ones, and both volumes are idle before it."""
     keys = {"aws_access_key_id": USER, "aws_secret_access_key": SECRET}
-    s3 = boto3.client(
-        "s3", "us-east-1", endpoint_url=f"http://127.0.0.1:{port}", **keys
-    )
+    s3 = boto3.client("s3", "us-east-1", endpoint_url=f"http://127.0.0.1:{port}", **keys)
     body = os.urandom(mebibytes << 20)
     times: dict[str, list[float]] = {name: [] for name in programs}
     for turn in range(3):
@@ -279,22 +217,14 @@ def cold_frames(
                 run(program, "nas", "sync", mount)
                 link.received.clear()
                 began = time.monotonic()
-                if (
-                    sum(path.read_bytes() == body for path in sorted(mount.iterdir()))
-                    != 200
-                ):
+                if sum(path.read_bytes() == body for path in sorted(mount.iterdir())) != 200:
                     sys.exit("a frame is wrong or missing")
                 times[name].append(time.monotonic() - began)
                 time.sleep(2)
                 fetched = sum(link.received) / (200 * len(body))
-            print(
-                f"  {name:8}{times[name][-1]:7.2f} s, {fetched:.3f} times the bytes",
-                flush=True,
-            )
+            print(f"  {name:8}{times[name][-1]:7.2f} s, {fetched:.3f} times the bytes", flush=True)
     ratios = [former / own for own, former in zip(*times.values(), strict=True)]
-    print(
-        f"200 cold frames of {mebibytes} MiB: {statistics.median(ratios):.1f} times as fast"
-    )
+    print(f"200 cold frames of {mebibytes} MiB: {statistics.median(ratios):.1f} times as fast")
 
 
 def memory(mount: Path, pid: int, count: int) -> None:
@@ -326,27 +256,18 @@ def history(enfilade: str, mount: Path, pid: int, count: int) -> None:
         (folder / f"frame-{number:07}.exr").write_text(str(number))
     seconds("sync", mount)
     for copy in range(9):
-        took = seconds(
-            "recover", mount / "show", "--at=0s", "--to", mount / f"copy-{copy}"
-        )
+        took = seconds("recover", mount / "show", "--at=0s", "--to", mount / f"copy-{copy}")
         print(f"recovery {copy + 1}: {tenth / took:.0f} files a second", flush=True)
     for catalogs in range(1, 4):
         print(f"catalog {catalogs}: {seconds('sync', mount / 'show/shot-0'):.0f} s")
-        print(
-            f"history: {seconds('history', mount / 'copy-4/shot-0/frame-0000000.exr'):.2f} s"
-        )
+        print(f"history: {seconds('history', mount / 'copy-4/shot-0/frame-0000000.exr'):.2f} s")
     report_memory(pid, count)
 
 
 def main(enfilade: str, mode: str, *more: str) -> None:
     with ExitStack() as stack:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
-        disk, mount, s3, admin = (
-            folder / "disk",
-            folder / "mount",
-            free_port(),
-            free_port(),
-        )
+        disk, mount, s3, admin = folder / "disk", folder / "mount", free_port(), free_port()
         disk.mkdir()
         run("truncate", "-s", "8G", folder / "image")
         run("/usr/sbin/mkfs.xfs", "-q", folder / "image")
@@ -357,15 +278,7 @@ def main(enfilade: str, mode: str, *more: str) -> None:
         stack.enter_context(serving(partial(is_ready, admin), *up))
         ENVIRONMENT["ENFILADE_ADMIN"] = f"http://127.0.0.1:{admin}"
         run(enfilade, "nas", "init", "bench", "--backing", disk / "volume")
-        daemon = [
-            enfilade,
-            "nas",
-            "mount",
-            disk / "volume",
-            mount,
-            "--idle=1h",
-            "--supervised",
-        ]
+        daemon = [enfilade, "nas", "mount", disk / "volume", mount, "--idle=1h", "--supervised"]
         pid = stack.enter_context(serving(mount.is_mount, *daemon))
         if mode == "memory":
             memory(mount, pid, int(more[0]) if more else 1_000_000)
@@ -389,12 +302,6 @@ def main(enfilade: str, mode: str, *more: str) -> None:
 
 
 if __name__ == "__main__":
-    if len(sys.argv) < 3 or sys.argv[2] not in (
-        "speed",
-        "frames",
-        "audit",
-        "memory",
-        "history",
-    ):
+    if len(sys.argv) < 3 or sys.argv[2] not in ("speed", "frames", "audit", "memory", "history"):
         sys.exit(__doc__)
     main(*sys.argv[1:])

@@ -111,6 +111,8 @@ pub struct Settings {
     pub audit_log: Option<PathBuf>,
     /// Whether resource forks move from attributes to `._` files.
     pub apple_double: bool,
+    /// Whether the modes that the mount shows give nobody more than the ACLs.
+    pub narrow_modes: bool,
 }
 
 /// A locked backing folder, which may hold a volume.

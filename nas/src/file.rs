@@ -168,8 +168,8 @@ impl Volume {
         let has_user = std::mem::take(&mut open.has_user);
         if let Some((reader, stream)) = reader.zip(stream) {
             stream.close(None);
-            if has_user && stream.passes() > 0 {
-                self.note_passes((active.id, &reader), stream.passes());
+            if has_user && stream.is_mostly_read() {
+                self.note_whole_read((active.id, &reader));
             }
         }
     }

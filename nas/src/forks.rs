@@ -45,6 +45,20 @@ impl Volume {
         }
     }
 
+    /// A folder has no fork under `fruit`, so its former one becomes an ordinary stream.
+    pub(crate) fn keep_folder_fork(&self, folder: &Found) -> io::Result<()> {
+        if folder.file.attribute(FORK.as_ref())?.is_none() {
+            return Ok(());
+        }
+        let active = self.files.get(folder.id);
+        let _open = active.state.lock();
+        if let Some(value) = folder.file.attribute(FORK.as_ref())? {
+            rename_fork(&folder.file, &value)?;
+            self.changed();
+        }
+        folder.file.set_attribute(FORK.as_ref(), None)
+    }
+
     fn convert_fork(&self, name: &[u8], place: &Place, folder: &Handle) -> io::Result<()> {
         let owner = self.backing.child(folder, OsStr::from_bytes(name)).ok();
         let has_fork = |it: &Found| !matches!(it.file.attribute(FORK.as_ref()), Ok(None));

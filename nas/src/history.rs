@@ -55,6 +55,13 @@ impl Source {
         }
     }
 
+    fn epoch(&self) -> u32 {
+        match self {
+            Self::Catalog(catalog, _) => catalog.manifest.epoch,
+            Self::Upload(upload) => upload.epoch(),
+        }
+    }
+
     fn describe(&self, path: &Path, time_ms: u64) -> PathState {
         let mut state = PathState {
             time_ms,
@@ -128,7 +135,17 @@ impl Volume {
         let mut catalogs = sources.into_inner();
         catalogs.sort_by_key(|(time_ms, _)| *time_ms);
         let mut sources = self.uploads(path, &catalogs)?;
-        sources.extend(catalogs);
+        sources.extend(catalogs.iter().cloned());
+        // A server at another site may have gone on after its successor had taken over.
+        sources.retain(|(time_ms, source)| {
+            let is_successor = |(_, other): &(u64, Source)| match other {
+                Source::Catalog(it, _) => {
+                    it.manifest.epoch > source.epoch() && it.manifest.begun_ms < *time_ms
+                }
+                Source::Upload(_) => false,
+            };
+            !catalogs.iter().any(is_successor)
+        });
         sources.sort_by_key(|(time_ms, _)| *time_ms);
         Ok(sources)
     }

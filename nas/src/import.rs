@@ -15,15 +15,17 @@ use sha2::{Digest as _, Sha256};
 use crate::backing::{Attributes, CAPABILITIES, Found, Place};
 use crate::bug::Bug;
 use crate::cluster::header;
-use crate::filesystem::{FileId, unless_gone};
+use crate::filesystem::{Creator, FileId, New, unless_gone};
 use crate::ledger::{Intent, Known, Row};
 use crate::mark::{Mark, Object, State, Time, state_of, version_of};
+use crate::restore::later::Upload;
+use crate::rights::Rights;
 use crate::sites::ORIGINS;
 use crate::upload::meta;
 use crate::upload::source::scan;
 use crate::usage::Usage;
 use crate::volume::Volume;
-use crate::{names, rights};
+use crate::{names, rights, stranded};
 
 /// An upload can still commit for 10 minutes after it has failed (PROTOCOLS 2).
 const INTENT_AGE: Duration = Duration::from_secs(15 * 60);
@@ -155,21 +157,43 @@ impl Volume {
     }
 
     /// Whether the volume has come from another site, whose writes may still arrive.
-    fn has_moved(&self) -> Result<bool> {
+    pub(crate) fn has_moved(&self) -> Result<bool> {
         self.ledger.has_rows(&ORIGINS)
     }
 
-    /// A stub for another client's object. A late upload from the former site is its owner's alone.
-    fn imported_stub(&self, folder: &Found, entry: &Entry) -> Result<Found> {
-        let late = self.has_moved()?.then(|| self.cluster.upload_of(entry));
-        let late = late.transpose()?.flatten();
+    /// A stub for an object. A `late` upload, from the former site, is its owner's alone.
+    fn imported_stub(&self, folder: &Found, entry: &Entry, late: Option<&Upload>) -> Result<Found> {
         let object = self.cluster.object_of(entry);
         let new = (self.backing).new_stub(folder, object, Time::from_ms(entry.modified_ms))?;
         if let Some(upload) = late {
             upload.rights.impose(&new.file)?;
             rights::close(&new.file)?;
         }
+        let is_replica = late.is_some_and(|it| it.origin.as_ref().is_some_and(|it| it.is_replica));
+        if !entry.latest && !is_replica && self.has_moved()? {
+            stranded::set(&new.file)?;
+        }
         Ok(new)
+    }
+
+    /// Opens a folder for an object. New ones are like those above, or a `late` upload's owner's.
+    fn import_folders(&self, path: &std::path::Path, late: Option<&Upload>) -> io::Result<Found> {
+        let _namespace = self.namespace.read();
+        self.backing.make_folders(path, &mut |above, name| {
+            match late.map(|upload| upload.rights) {
+                Some(Rights { user, group, .. }) => {
+                    let creator = Creator {
+                        user,
+                        group,
+                        umask: 0,
+                    };
+                    above.file.make(name, New::Folder(0o700), creator)?;
+                }
+                None => self.backing.make_alike(above, name)?,
+            }
+            self.moved(&Place::new(above.id, name));
+            Ok(())
+        })
     }
 
     fn commit(&self, rows: &mut Rows) -> Result<()> {
@@ -334,14 +358,9 @@ impl Volume {
         path: &std::path::Path,
         newer: &[String],
     ) -> Result<Option<FileId>> {
-        let make_folders = |path| {
-            let _namespace = self.namespace.read();
-            self.backing.make_folders(path, &mut |above, name| {
-                self.backing.make_alike(above, name)?;
-                self.moved(&Place::new(above.id, name));
-                Ok(())
-            })
-        };
+        let late = self.has_moved()?.then(|| self.cluster.upload_of(entry));
+        let late = late.transpose()?.flatten();
+        let make_folders = |path| self.import_folders(path, late.as_ref());
         if entry.key.ends_with('/') {
             return Ok(make_folders(path).map(|_| None)?);
         }
@@ -364,9 +383,11 @@ impl Volume {
                 return Err(io::Error::from(rustix::io::Errno::NOKEY).into());
             }
             let new = stub.take().map(Ok);
-            let new = new.unwrap_or_else(|| self.imported_stub(&folder, entry))?;
+            let new = new.unwrap_or_else(|| self.imported_stub(&folder, entry, late.as_ref()))?;
             let place = Place::new(folder.id, name);
             let is_placed = match old {
+                // Its content had other rights than the file here.
+                Some(_) if late.is_some() => false,
                 Some(old) => self.replace(&place, old, &new, (&object.key, newer))?,
                 None => match folder.file.link(name, &new.file) {
                     Err(error) if error.kind() == io::ErrorKind::AlreadyExists => false,
@@ -375,7 +396,7 @@ impl Volume {
             };
             if is_placed {
                 self.invalidate(&place);
-                if self.backing.pinned_folder(folder.id)?.is_some() {
+                if stranded::is_set(&new.file) || self.backing.pinned_folder(folder.id)?.is_some() {
                     self.recalls.add(new.id, None);
                 }
                 return Ok(Some(new.id));

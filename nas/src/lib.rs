@@ -41,6 +41,7 @@ mod restore;
 mod rights;
 mod sites;
 mod space;
+mod stranded;
 mod stream;
 mod stub;
 mod survey;
@@ -70,6 +71,7 @@ pub fn fuzz(input: &[u8]) {
     let _ = heirs::Unprotected::decode(input);
     let _ = usage::Usage::decode(input);
     let _ = sites::decode_origins(input);
+    let _ = rights::narrowed(0o777, input);
     let _ = owner::parse_pin(input);
     stream::frames::fuzz(std::os::unix::ffi::OsStrExt::from_bytes(input));
     let _ = fuse::with_offline_flag(input.to_vec(), true);

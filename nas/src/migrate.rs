@@ -15,6 +15,7 @@ use crate::file::Active;
 use crate::filesystem::{FileId, Handle, unless_gone};
 use crate::heirs::Unprotected;
 use crate::mark::{Mark, Object, State, state_of};
+use crate::stranded;
 use crate::upload::source::{SPARSE_BLOCK, is_zeros, scan};
 use crate::upload::{Busy, meta};
 use crate::usage::Usage;
@@ -65,6 +66,7 @@ fn write_data(file: &Handle, (bytes, offset): (&[u8], u64), grain: usize) -> io:
 impl Volume {
     /// Frees the data of a premigrated file. It waits up to `patience` for a metadata backup.
     pub(crate) fn migrate(&self, id: FileId, patience: Duration) -> Result<()> {
+        self.stop_expecting(id);
         let active = self.files.get(id);
         let _transition = active.transition.lock();
         let Some(file) = unless_gone(self.backing.open(id, OFlags::RDWR | OFlags::NOATIME))? else {
@@ -185,7 +187,13 @@ impl Volume {
         let _ = Usage::update(&file, |usage| usage.warm_ms = self.clock.now_ms());
         file.set_times(None, Some(mark.mtime))?;
         (mark.state, mark.object.hash) = (State::Premigrated, Some(hash));
-        mark.write(&file)?;
+        if stranded::is_set(&file) && !self.config.read_only {
+            stranded::release(&file, mark.clone())?;
+            let place = self.nodes.place(active.id);
+            self.pending.add(active.id, place, self.clock.now_ms());
+        } else {
+            mark.write(&file)?;
+        }
         open.stream.take().inspect(|stream| stream.close(None));
         file.sync()?;
         self.metrics.count("recall", mark.object.size);

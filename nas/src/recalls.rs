@@ -9,6 +9,7 @@ use anyhow::Result;
 use parking_lot::{Condvar, Mutex};
 use rustix::io::Errno;
 
+use crate::backing::Found;
 use crate::filesystem::{FileId, Handle, unless_gone};
 use crate::mark::Mark;
 use crate::parallel;
@@ -90,15 +91,17 @@ impl Volume {
     }
 
     fn recall_into_room(&self, id: FileId, colder_than_ms: u64) -> Result<()> {
-        let found = unless_gone(self.backing.find(id))?;
-        let stub = found.map(|found| Mark::of_stub(&found.file)).transpose()?;
-        let Some(Mark { object, .. }) = stub.flatten() else {
+        let Some(Found { file, .. }) = unless_gone(self.backing.find(id))? else {
+            return Ok(());
+        };
+        let Some(Mark { object, .. }) = Mark::of_stub(&file)? else {
             return Ok(());
         };
         let bytes = self.sparse_size(&object)?.unwrap_or(object.size);
         match self.make_room(bytes, colder_than_ms)? {
             Some(_room) => self.recall(id),
-            None => Ok(()),
+            // A pin that cannot be kept must not seem to be.
+            None => Ok(self.end_pin((id, &file))?),
         }
     }
 

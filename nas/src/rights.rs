@@ -81,6 +81,19 @@ impl Rights {
     }
 }
 
+/// The widest mode that gives nobody more than a POSIX ACL does.
+pub(crate) fn narrowed(mode: u32, acl: &[u8]) -> u32 {
+    // After its version, each entry has a tag, permissions and an id, in 16, 16 and 32 bits.
+    let entries = || acl.get(4..).unwrap_or_default().chunks_exact(8);
+    let least = |tag: u8, mask: u32| {
+        let tagged = entries().filter(|entry| entry[0] == tag);
+        tagged.fold(7, |least, entry| least & mask & u32::from(entry[2]))
+    };
+    let mask = least(0x10, 7);
+    let [users, own_group, groups] = [0x02, 0x04, 0x08].map(|tag| least(tag, mask));
+    mode & (!0o77 | (own_group & users) << 3 | users & groups)
+}
+
 /// Closes a file or a folder to all but its owner.
 pub(crate) fn close(file: &Handle) -> io::Result<()> {
     let meta = file.stat()?;
@@ -112,5 +125,28 @@ impl Backing {
             }
             folder = self.parent(folder.id)?;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_narrowed_mode_gives_no_named_user_or_group_more_than_the_acl() {
+        // The entries of a named user, the file's group, a named group and the mask.
+        for (entries, mode, wanted) in [
+            ([0, 4, 4, 4], 0o644, 0o600),
+            ([4, 0, 4, 4], 0o640, 0o600),
+            ([7, 5, 0, 7], 0o2775, 0o2750),
+            ([7, 5, 7, 7], 0o775, 0o755),
+            ([7, 7, 7, 4], 0o746, 0o744),
+        ] {
+            let entry = |(tag, bits)| [tag, 0, bits, 0, 9, 0, 0, 0];
+            let entries = [2, 4, 8, 0x10].into_iter().zip(entries).flat_map(entry);
+            let acl = Vec::from_iter([2, 0, 0, 0].into_iter().chain(entries));
+            assert_eq!(narrowed(mode, &acl), wanted, "{mode:o}");
+        }
+        assert_eq!(narrowed(0o4755, &[]), 0o4755);
     }
 }

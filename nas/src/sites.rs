@@ -283,21 +283,38 @@ impl Translator<'_> {
         Ok(record)
     }
 
-    /// Reads a whole catalog. Returns an object of it that the bucket lacks.
-    pub(crate) fn missing(&self, cluster: &Cluster, catalog: &Catalog) -> Result<Option<Object>> {
+    /// Reads a whole catalog. Returns a file of it whose content the bucket lacks.
+    pub(crate) fn missing(&self, cluster: &Cluster, catalog: &Catalog) -> Result<Option<Missing>> {
         let mut missing = None;
         catalog.read(cluster, &mut |record| {
             if let Record::Name {
-                inode: Some(inode), ..
+                name,
+                inode: Some(inode),
+                ..
             } = record
-                && let Some(mark) = inode.mark.filter(|_| missing.is_none())
-                && self.object(&mark.object)?.is_none()
+                && let Some(Mark { object, .. }) = inode.mark.filter(|_| missing.is_none())
+                && object.size > 0
+                && self.object(&object)?.is_none()
             {
-                missing = Some(mark.object);
+                let name = String::from_utf8_lossy(&name).into_owned();
+                missing = Some(Missing { name, object });
             }
             Ok(())
         })?;
         Ok(missing)
+    }
+}
+
+/// A file whose version has not arrived.
+pub(crate) struct Missing {
+    name: String,
+    pub(crate) object: Object,
+}
+
+impl std::fmt::Display for Missing {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let Object { key, version, .. } = &self.object;
+        write!(f, "the file {:?} (version {version} of {key:?})", self.name)
     }
 }
 

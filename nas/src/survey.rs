@@ -9,6 +9,7 @@ use crate::ledger::BATCH;
 use crate::mark::{Mark, State, state_of};
 use crate::migrate::STUB_BYTES;
 use crate::space::{BATCH_MAX, Candidate};
+use crate::stranded;
 use crate::usage::Usage;
 use crate::volume::Volume;
 use crate::walk::Visit;
@@ -108,7 +109,10 @@ impl Volume {
             if state == State::Resident && !self.config.read_only {
                 self.find_pending(&entry)?;
             }
-            if state == State::Migrated && entry.is_pinned() {
+            if state == State::Migrated && stranded::is_set(&entry.found.file) {
+                let renewed = self.recall(id).and_then(|()| self.find_pending(&entry));
+                let _ = renewed.inspect_err(|error| self.report("recall", error));
+            } else if state == State::Migrated && entry.is_pinned() {
                 self.recalls.add(id, None);
             }
             let has_leftovers = state == State::Migrated && meta.allocated > STUB_BYTES;

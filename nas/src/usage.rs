@@ -24,7 +24,7 @@ const FORMAT: u8 = 1;
 /// A read repeats another within this time, which covers daily use.
 const REPEAT_MS: u64 = 36 * 3_600_000;
 
-/// The opens of a local file within this time are one use.
+/// The reads within this time are one use. An NFS server opens a file several times for one.
 const SAME_USE_MS: u64 = 1000;
 
 /// All times are in milliseconds of Unix time.
@@ -134,6 +134,9 @@ impl Usage {
 
     /// Counts a read. Returns the time of the read that it repeats.
     fn count(&mut self, now_ms: u64) -> Option<u64> {
+        if now_ms.abs_diff(self.read_ms) < SAME_USE_MS {
+            return None;
+        }
         let previous_ms = std::mem::replace(&mut self.read_ms, now_ms);
         let is_repeated = now_ms.saturating_sub(previous_ms) < REPEAT_MS;
         if is_repeated {
@@ -180,21 +183,17 @@ impl Volume {
         let now_ms = self.clock.now_ms();
         // A scanner leaves a record too, so that the atime no longer counts.
         let _ = Usage::update(file, |usage| {
-            if !is_scanner && now_ms.abs_diff(usage.read_ms) >= SAME_USE_MS {
+            if !is_scanner {
                 usage.count(now_ms);
             }
         });
     }
 
-    /// Records whole reads of a stub, and asks for its recall if they are repeated.
-    pub(crate) fn note_passes(&self, (id, file): (FileId, &Handle), passes: u64) {
+    /// Records a whole read of a stub, and asks for its recall if that is repeated.
+    pub(crate) fn note_whole_read(&self, (id, file): (FileId, &Handle)) {
         let now_ms = self.clock.now_ms();
         let mut previous_ms = None;
-        let _ = Usage::update(file, |usage| {
-            for _ in 0..passes.min(2) {
-                previous_ms = previous_ms.or(usage.count(now_ms));
-            }
-        });
+        let _ = Usage::update(file, |usage| previous_ms = usage.count(now_ms));
         if previous_ms.is_some() {
             self.recalls.add(id, previous_ms);
         }

@@ -7,6 +7,7 @@ import os
 import random
 import re
 import subprocess
+import time
 from contextlib import ExitStack
 from functools import partial
 
@@ -94,6 +95,41 @@ def test_what_nfs_clients_write_is_uploaded_and_objects_appear(server, s3, bucke
         cluster.run("nfs-cp", tmp_path / "upload", url("in/file"))
         cluster.wait_for(lambda: s3.list_objects_v2(Bucket=bucket, Prefix="in/f")["KeyCount"])
         assert s3.get_object(Bucket=bucket, Key="in/file")["Body"].read() == body
+
+
+def test_one_read_over_nfs_recalls_nothing(server, s3, bucket, tmp_path):
+    with (
+        nas.disk(tmp_path, "ext4") as disk,
+        share(server, disk.path / "s", "nfs", bucket, "--nas", "--writable") as port,
+    ):
+        state = disk.path / "s/state dir"
+        volume = Volume(server, state / "volume", state / "mount", bucket)
+        for size in (3, 40):
+            s3.put_object(Bucket=bucket, Key=f"take-{size}", Body=(body := os.urandom(size * MIB)))
+            cluster.wait_for((volume.path / f"take-{size}").exists)
+            url = f"nfs://127.0.0.1/take-{size}?version=4&nfsport={port}"
+            assert digest(["nfs-cat", url]) == hashlib.sha256(body).hexdigest()
+        # Ganesha closes its files within this time.
+        time.sleep(15)
+        assert list(volume.run("status")["files"]) == ["migrated"]
+
+
+def test_an_nfs_user_reads_nothing_that_an_acl_denies(server, bucket, tmp_path):
+    with (
+        nas.disk(tmp_path, "ext4") as disk,
+        share(server, disk.path / "s", "nfs", bucket, "--nas", "--writable") as port,
+    ):
+        for name, acl, may_read in [
+            ("open", "u:7:rw,g::r,o::r", True),
+            ("denied", "u:1005:-,g::r,o::r", False),
+            ("masked", "u:7:r,g::-,o::-", False),
+        ]:
+            (file := disk.path / "s/state dir/mount" / name).write_text(name)
+            os.chown(file, 0, 1005)
+            cluster.run("setfacl", "-m", acl, file)
+            url = f"nfs://127.0.0.1/{name}?version=4&nfsport={port}&uid=1005&gid=1005"
+            done = subprocess.run(["nfs-cat", url], capture_output=True, check=False)
+            assert (done.stdout == name.encode()) == may_read, name
 
 
 def test_an_nfs_handle_survives_a_restart_with_other_mounts(server, bucket, tmp_path):

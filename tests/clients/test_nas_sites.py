@@ -6,6 +6,7 @@ import shutil
 import subprocess
 import time
 from contextlib import ExitStack
+from datetime import UTC, datetime
 
 import pytest
 from test_discovery import SMALL
@@ -35,9 +36,7 @@ class Site:
         stack.push(self.running)
         self.start()
         self.s3.create_bucket(Bucket="media")
-        self.s3.put_bucket_versioning(
-            Bucket="media", VersioningConfiguration={"Status": "Enabled"}
-        )
+        self.s3.put_bucket_versioning(Bucket="media", VersioningConfiguration={"Status": "Enabled"})
 
     def start(self):
         self.server = self.running.enter_context(cluster.start(self.folder, *SMALL))
@@ -49,13 +48,7 @@ class Site:
     def replicate_to(self, other, name, *flags):
         keys = self.folder / "keys"
         keys.write_text("access_key = {}\nsecret_key = {}\n".format(*cluster.ROOT))
-        remote = [
-            "s3://media",
-            "--endpoint",
-            other.server.url(),
-            "--credentials-file",
-            keys,
-        ]
+        remote = ["s3://media", "--endpoint", other.server.url(), "--credentials-file", keys]
         self.server.admin("remote", "add", name, *remote)
         self.server.admin("replication", "set", "media", "--to", name, *flags)
         self.server.admin("replication", "backfill", "media", "--recheck", "--wait")
@@ -69,9 +62,7 @@ def sync(writer, follower):
     """Returns the writer's tree once the follower shows it, and the time that it reports."""
     began_ms = following(follower)["catalog_ms"] or 0
     writer.run("sync")
-    newest = writer.s3.list_objects_v2(
-        Bucket=writer.bucket, Prefix=".enfilade/catalog/"
-    )
+    newest = writer.s3.list_objects_v2(Bucket=writer.bucket, Prefix=".enfilade/catalog/")
     name = newest["Contents"][-1]["Key"].split("/")[2]
     wait_for(lambda: following(follower)["catalog"] == name)
     assert following(follower)["catalog_ms"] > began_ms
@@ -101,9 +92,7 @@ def work(site, writer, turn):
 
 
 @pytest.mark.parametrize("deletes", [(), ("--delete-markers", "--permanent-deletes")])
-def test_a_follower_at_a_replica_takes_over_and_the_volume_goes_back(
-    stack, tmp_path, deletes
-):
+def test_a_follower_at_a_replica_takes_over_and_the_volume_goes_back(stack, tmp_path, deletes):
     first, second = Site(stack, tmp_path / "a"), Site(stack, tmp_path / "b")
     writer, standby = first.volume("writer"), second.volume("standby")
     writer.set_up()
@@ -129,11 +118,7 @@ def test_a_follower_at_a_replica_takes_over_and_the_volume_goes_back(
             save(writer.path / "edit.prproj", b"too late")
         assert "in use" in standby.set_up("promote", ok=False)
     report = standby.set_up("promote")
-    assert (report["catalog_ms"], report["unfenced"], report["warnings"]) == (
-        at_ms,
-        True,
-        [],
-    )
+    assert (report["catalog_ms"], report["unfenced"], report["warnings"]) == (at_ms, True, [])
     assert standby.state("kinds/final/plate.mov") == "premigrated"
     with standby.mounted():
         standby.run("sync")
@@ -144,25 +129,40 @@ def test_a_follower_at_a_replica_takes_over_and_the_volume_goes_back(
 
         first.start()
         first.server.admin("replication", "remove", "media")
+        # The old server does not know of its successor, and writes one more catalog.
+        writer.server = first.server
+        writer.set_up()
+        with writer.mounted():
+            writer.run("sync")
+        between = datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%S.%fZ")
         first.server.admin("nas", "forget", "media", "--force")
         work(second, standby, 2)
         second.replicate_to(first, "MAIN", "--delete-markers", "--permanent-deletes")
         home = first.volume("home")
         wait_for(
-            lambda: (
-                first.s3.list_objects_v2(Bucket="media", Prefix=CATALOGS_2)["KeyCount"]
-                > 2
-            )
+            lambda: first.s3.list_objects_v2(Bucket="media", Prefix=CATALOGS_2)["KeyCount"] > 2
         )
         assert "not detached" in home.set_up("init", ok=False)
         home.set_up("init", "--read-only")
         with home.mounted():
             expected, _ = sync(standby, home)
-    home.set_up("promote")
-    with home.mounted():
-        home.run("sync")
-        assert nas.snapshot(home.path) == expected
+    [conflict] = home.set_up("promote")["stranded"]
+    first.server.admin("replication", "set", "media", "--to", "DR", "--delete-markers")
+    second.server.admin("replication", "remove", "media")
+    second.server.admin("nas", "forget", "media", "--force")
+    first.server.admin("replication", "backfill", "media", "--recheck", "--wait")
+    again = second.volume("again")
+    again.set_up("init", "--follow")
+    with home.mounted(), again.mounted():
+        found, _ = sync(home, again)
+        assert nas.snapshot(again.path) == found
+        assert (home.path / conflict).read_bytes() == b"too late"
+        assert found | {".": None, conflict: None} == expected | {".": None, conflict: None}
         home.run("check", "", "--deep")
+        home.run("recover", "edit.prproj", "--at", between, "--to", home.path / "then")
+        assert (home.path / "then").read_bytes() == b"cut 2 of turn 1"
+        again.stop()
+        assert again.set_up("promote")["unfenced"]
 
 
 def reads(path):
@@ -175,14 +175,10 @@ def reads(path):
     return done.returncode == 0
 
 
-def test_a_read_only_volume_has_the_writers_rights_and_its_promotion_fences(
-    server, tmp_path
-):
+def test_a_read_only_volume_has_the_writers_rights_and_its_promotion_fences(server, tmp_path):
     with nas.disk(tmp_path, "ext4") as disk:
         writer = Volume(server, disk.path / "writer", tmp_path / "writer")
-        reader = Volume(
-            server, disk.path / "reader", tmp_path / "reader", writer.bucket
-        )
+        reader = Volume(server, disk.path / "reader", tmp_path / "reader", writer.bucket)
         writer.s3.create_bucket(Bucket=writer.bucket)
         writer.s3.put_object(Bucket=writer.bucket, Key="pay.txt", Body=b"pay")
         reader.set_up("init", "--read-only")
@@ -204,9 +200,7 @@ def test_a_read_only_volume_has_the_writers_rights_and_its_promotion_fences(
                 expected, _ = sync(writer, reader)
                 time.sleep(1)
                 assert (file.read(), nas.snapshot(reader.path)) == (BODY, expected)
-            wait_for(
-                lambda: "shows the state" in server.admin("nas", "list", writer.bucket)
-            )
+            wait_for(lambda: "shows the state" in server.admin("nas", "list", writer.bucket))
             reader.stop()
         writer.kill()
         with writer.mounted():

@@ -51,14 +51,10 @@ def free_address():
 
 def metric(address, name):
     with urllib.request.urlopen(f"http://{address}/metrics") as page:
-        return float(
-            re.findall(rf"^{name}.* (\S+)$", page.read().decode(), re.MULTILINE)[0]
-        )
+        return float(re.findall(rf"^{name}.* (\S+)$", page.read().decode(), re.MULTILINE)[0])
 
 
-def test_repeated_use_displaces_colder_files_and_a_scan_changes_nothing(
-    server, tmp_path
-):
+def test_repeated_use_displaces_colder_files_and_a_scan_changes_nothing(server, tmp_path):
     def stubs():
         return [name for name in names if volume.state(name) == "migrated"]
 
@@ -74,10 +70,7 @@ def test_repeated_use_displaces_colder_files_and_a_scan_changes_nothing(
             for name in reversed(names):
                 assert (volume.path / name).read_bytes() == body
             assert (
-                run_as(
-                    BOB, volume, "cat * *>/dev/null; sleep 2; cat *>/dev/null"
-                ).returncode
-                == 0
+                run_as(BOB, volume, "cat * *>/dev/null; sleep 2; cat *>/dev/null").returncode == 0
             )
             assert stubs() == ["hot", "other"]
         with volume.mounted("--high", "90"):
@@ -91,9 +84,7 @@ def test_only_clients_change_the_ctime_and_a_copy_is_not_unused(volume):
 
     def ctime():
         """Beyond the kernel's cache."""
-        return int(
-            cluster.run("stat", "--cached=never", "-c", "%.9Z", file).replace(".", "")
-        )
+        return int(cluster.run("stat", "--cached=never", "-c", "%.9Z", file).replace(".", ""))
 
     def write():
         with file.open("r+b") as opened:
@@ -153,32 +144,21 @@ def test_an_owner_recalls_and_pins_without_root(server, disk, open_folder):
             assert error in run_as(user, volume, f"$E nas {command}").stderr
         assert volume.state("shot/1") == "migrated"
         done = run_as(ANN, volume, "$E nas pin shot --for 1h --json")
-        assert json.loads(done.stdout)["files"]["premigrated"]["files"] == 2, (
-            done.stderr
-        )
+        assert json.loads(done.stdout)["files"]["premigrated"]["files"] == 2, done.stderr
         assert volume.run("migrate")["files"]["pinned"]["files"] == 2
         assert run_as(ANN, volume, "$E nas unpin shot/1").returncode == 0
         os.setxattr(volume.path / "shot/2", "user.enfilade.pin", b"3s")
         assert os.getxattr(volume.path / "shot/2", "user.enfilade.pin").endswith(b"Z")
         wait_for(lambda: "pinned" not in volume.run("migrate")["files"])
-        fails_with(
-            errno.EISDIR, lambda: os.setxattr(volume.path, "user.enfilade.recall", b"")
-        )
+        fails_with(errno.EISDIR, lambda: os.setxattr(volume.path, "user.enfilade.recall", b""))
         assert os.listxattr(volume.path / "shot/2") == []
         os.setxattr(volume.path / "shot/1", "user.enfilade.recall", b"")
-        wait_for(
-            lambda: (
-                os.getxattr(volume.path / "shot/1", "user.enfilade.state")[:3] == b"pre"
-            )
-        )
+        wait_for(lambda: os.getxattr(volume.path / "shot/1", "user.enfilade.state")[:3] == b"pre")
 
         os.link(volume.path / "shot/2", volume.path / "link")
         (volume.path / "own").write_bytes(BODY)
         owners = volume.run("status", "", "--by-owner")["owners"]
-        assert (owners["0"]["name"], owners["0"]["total"]["bytes"]) == (
-            "root",
-            len(BODY),
-        )
+        assert (owners["0"]["name"], owners["0"]["total"]["bytes"]) == ("root", len(BODY))
         each = {"files": 1, "bytes": 99999}
         assert owners[str(ANN)]["files"] == {"premigrated": each, "migrated": each}
 
@@ -208,6 +188,18 @@ def test_only_whole_frames_in_order_are_fetched_ahead(volume, step, size, is_ahe
         assert list(volume.run("status")["files"]) == ["migrated"]
 
 
+def test_a_frame_that_was_fetched_ahead_can_migrate_at_once(volume):
+    with volume.mounted():
+        for number in range(8):
+            (volume.path / f"{number}.exr").write_bytes(BODY)
+        volume.run("migrate")
+        assert all((volume.path / f"{number}.exr").read_bytes() == BODY for number in range(4))
+        (volume.path / "6.exr").write_bytes(BODY[1:])
+        assert list(volume.run("migrate")["files"]) == ["migrated"]
+        volume.run("premigrate", "6.exr", "--again")
+        assert (volume.state("6.exr"), len(volume.versions("6.exr"))) == ("premigrated", 3)
+
+
 def test_a_reader_shares_a_running_recall(server, volume):
     address, body = free_address(), random.Random(5).randbytes(12 * MIB)
     with volume.mounted("--metrics", address), ThreadPoolExecutor() as pool:
@@ -223,23 +215,15 @@ def test_a_reader_shares_a_running_recall(server, volume):
         assert metric(address, 'enfilade_nas_bytes_total.*"stream"') == 0
 
 
-def test_the_log_has_each_access_and_the_cluster_has_the_state(
-    server, volume, tmp_path
-):
+def test_the_log_has_each_access_and_the_cluster_has_the_state(server, volume, tmp_path):
     log, address = tmp_path / "access.log", free_address()
-    inside = [
-        "nas",
-        "mount",
-        volume.backing,
-        volume.path,
-        "--audit-log",
-        volume.path / "log",
-    ]
+    inside = ["nas", "mount", volume.backing, volume.path, "--audit-log", volume.path / "log"]
     assert "outside" in nas.enfilade(server, *inside, ok=False)
     with volume.mounted("--audit-log", log, "--metrics", address):
         volume.path.chmod(0o777)
         script = """mkdir d; echo >'d/a
-b'; mv d/a* d/c; cat d/c; chmod 600 d/c; setfacl -m u:7:r d/c; touch -c d/c; rm -r d; echo >e"""
+b'; mv d/a* d/c; cat d/c; chmod 600 d/c; setfacl -m u:7:r d/c; touch -c d/c; truncate -s0 d/c
+rm -r d; echo >e"""
         assert run_as(ANN, volume, script).returncode == 0
         wait_for(lambda: '"/e"' in log.read_text())
         log.rename(tmp_path / "rotated")
@@ -253,13 +237,9 @@ b'; mv d/a* d/c; cat d/c; chmod 600 d/c; setfacl -m u:7:r d/c; touch -c d/c; rm 
         assert report()["state"]["mount_point"] == str(volume.path)
         volume.stop()
         assert "stopped" in server.admin("nas", "list", volume.bucket)
-    lines = (
-        tmp_path / "rotated"
-    ).read_text().splitlines() + log.read_text().splitlines()
+    lines = (tmp_path / "rotated").read_text().splitlines() + log.read_text().splitlines()
     events = [json.loads(line) for line in lines]
-    assert [
-        (it["uid"], it["operation"], it["path"], it.get("to")) for it in events
-    ] == [
+    assert [(it["uid"], it["operation"], it["path"], it.get("to")) for it in events] == [
         (0, "permissions", "/", None),
         (ANN, "create", "/d", None),
         (ANN, "create", "/d/a\nb", None),
@@ -268,6 +248,8 @@ b'; mv d/a* d/c; cat d/c; chmod 600 d/c; setfacl -m u:7:r d/c; touch -c d/c; rm 
         (ANN, "open", "/d/c", None),
         (ANN, "permissions", "/d/c", None),
         (ANN, "permissions", "/d/c", None),
+        (ANN, "open", "/d/c", None),
+        (ANN, "truncate", "/d/c", None),
         (ANN, "delete", "/d/c", None),
         (ANN, "delete", "/d", None),
         (ANN, "create", "/e", None),
@@ -277,17 +259,13 @@ b'; mv d/a* d/c; cat d/c; chmod 600 d/c; setfacl -m u:7:r d/c; touch -c d/c; rm 
     assert log.stat().st_mode & 0o777 == 0o600
 
 
-def test_a_monitoring_user_learns_of_a_failing_upload_but_not_of_its_name(
-    server, volume
-):
+def test_a_monitoring_user_learns_of_a_failing_upload_but_not_of_its_name(server, volume):
     def fault(keys):
         url = f"{server.url('admin')}/admin/v1/buckets/{volume.bucket}/nas/reports"
         return (json.loads(get(url, keys=keys))[0]["state"] or {}).get("upload_fault")
 
     viewer = server.add_user(f"viewer-{volume.bucket[-8:]}", "monitor")
-    server.admin(
-        "quota", "set", "--bucket", volume.bucket, "--bytes", "1KiB", "--force"
-    )
+    server.admin("quota", "set", "--bucket", volume.bucket, "--bytes", "1KiB", "--force")
     server.refresh()
     with volume.mounted("--idle", "1s"):
         (volume.path / "secret").write_bytes(BODY)

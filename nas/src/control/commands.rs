@@ -14,6 +14,7 @@ use crate::backing::Place;
 use crate::cluster::NoBackup;
 use crate::filesystem::{FileId, sys};
 use crate::mark::{Mark, Object, State, state_of};
+use crate::stranded;
 use crate::usage::Usage;
 use crate::volume::{FENCED, Volume};
 use crate::walk::Visit;
@@ -93,6 +94,10 @@ impl Session<'_> {
         };
         match request.command {
             Command::Premigrate => drop(self.premigrate(&target, &|_| true)?),
+            Command::Renew => {
+                let renew = |it: &Visit| volume.renew(it.found.id, &it.place);
+                self.each_file((&target, "upload"), &|_| true, &renew)?;
+            }
             Command::Migrate => self.migrate(&target)?,
             Command::Recall => drop(self.recall(&target)?),
             Command::Pin => self.pin(&target)?,
@@ -101,6 +106,11 @@ impl Session<'_> {
             Command::Owners => self.report.lock().owners = Some(BTreeMap::new()),
             Command::Sync => {
                 volume.follow(true).context("cannot list the bucket")?;
+                let is_stranded = |it: &Visit| stranded::is_set(&it.found.file);
+                let recall = |entry: &Visit| volume.recall(entry.found.id);
+                if volume.has_moved()? && !volume.config.read_only {
+                    self.each_file((&target, "recall"), &is_stranded, &recall)?;
+                }
                 self.premigrate(&target, &|_| true)?;
                 if !volume.config.read_only {
                     volume.write_catalog()?;
@@ -132,7 +142,8 @@ impl Session<'_> {
             let mark = Mark::read(&entry.found.file);
             let label = (mark.as_ref()).map_or("damaged", |it| state_of(it.as_ref(), meta).name());
             self.count(label, meta.size);
-            if self.is_held(&entry) {
+            let is_held = self.is_held(&entry);
+            if is_held {
                 self.count("pinned", meta.size);
             }
             if let Some(owners) = &mut self.report.lock().owners
@@ -143,7 +154,9 @@ impl Session<'_> {
                     ..Owner::default()
                 });
                 owner.total.add(meta.size);
-                owner.files.entry(label.into()).or_default().add(meta.size);
+                for label in [label].into_iter().chain(is_held.then_some("pinned")) {
+                    owner.files.entry(label.into()).or_default().add(meta.size);
+                }
             }
             if let (Target::Entry(_), Ok(Some(Mark { object, .. }))) = (target, mark) {
                 let fields = [

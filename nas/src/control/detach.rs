@@ -13,7 +13,7 @@ use crate::backing::{Attributes, STATE};
 use crate::fuse::mounting::set_immutable;
 use crate::mark::{self, State};
 use crate::volume::FENCED;
-use crate::{heirs, usage};
+use crate::{heirs, stranded, usage};
 
 impl Session<'_> {
     /// Recalls everything, unmounts, and only then removes what makes the folder a volume.
@@ -85,9 +85,15 @@ impl Session<'_> {
                 );
                 self.count("resident", entry.found.meta.size);
             }
-            [mark::NAME, mark::PIN, heirs::NAME, usage::NAME]
-                .iter()
-                .try_for_each(|name| file.set_attribute(name.as_ref(), None))?;
+            [
+                mark::NAME,
+                mark::PIN,
+                heirs::NAME,
+                usage::NAME,
+                stranded::NAME,
+            ]
+            .iter()
+            .try_for_each(|name| file.set_attribute(name.as_ref(), None))?;
             Ok(())
         })?;
         let mut visible = Attributes::read(backing.holder(root.id, &root.file))?;

@@ -37,6 +37,8 @@ const SOCKET: &str = "control";
 pub enum Command {
     /// Uploads the files.
     Premigrate,
+    /// Uploads the files as new versions, even if the bucket has them.
+    Renew,
     /// Uploads the files, and frees their data.
     Migrate,
     /// Downloads the stubs.
@@ -102,7 +104,7 @@ pub struct Owner {
     pub name: Option<String>,
     /// All of them.
     pub total: Count,
-    /// By their state.
+    /// By their state, and the pinned ones.
     pub files: BTreeMap<String, Count>,
 }
 

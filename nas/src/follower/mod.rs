@@ -19,7 +19,7 @@ use serde_json::Value;
 use self::mirror::Mirror;
 use crate::catalog::{self, Catalog, Listed};
 use crate::ledger::{Ledger, Side};
-use crate::mark::Object;
+use crate::sites::Missing;
 use crate::volume::Volume;
 
 /// One row, which a volume has once it follows.
@@ -96,7 +96,7 @@ struct Attempts {
     /// Whether no catalog has changed since the last attempt, which found nothing to wait for.
     is_current: bool,
     /// An object that has not arrived, for each catalog that was read in vain.
-    missing: HashMap<String, Object>,
+    missing: HashMap<String, Missing>,
     /// After a failure, the time of the next attempt.
     retry_at: Duration,
 }
@@ -259,13 +259,16 @@ impl Volume {
             }
             let name = &catalog.listed.name;
             let missing = match attempts.missing.remove(name) {
-                Some(object) if translator.object(&object)?.is_none() => Some(object),
+                Some(known) if translator.object(&known.object)?.is_none() => Some(known),
                 _ => translator.missing(cluster, catalog)?,
             };
-            if let Some(object) = missing {
-                let key = format!("{:?}", object.key);
-                attempts.missing.insert(name.clone(), object);
-                return Ok(Some(key));
+            if let Some(missing) = missing {
+                let text = format!(
+                    "{missing}; if replication has skipped it, run `enfilade nas premigrate \
+                     --again` on it at the writer"
+                );
+                attempts.missing.insert(name.clone(), missing);
+                return Ok(Some(text));
             }
         }
         let mirror = Mirror::new(&self.backing, ledger, Some(self));

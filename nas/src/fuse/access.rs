@@ -29,6 +29,7 @@ pub(super) enum Access<'a> {
     Create(&'a Place, FileId),
     Delete(&'a Place, FileId),
     Rename(&'a Place, &'a Place, FileId),
+    Truncate(INodeNo, u64),
     Change(INodeNo, &'a Change),
     Attribute(INodeNo, &'a OsStr),
 }
@@ -85,6 +86,7 @@ impl Mount {
                 to: self.path(to),
                 ..named("rename", from, id)
             },
+            Access::Truncate(node, size) => of_node("truncate", node, json!({"size": size})),
             Access::Change(_, it) if it.mode.or(it.user).or(it.group).is_none() => return,
             Access::Change(node, it) => {
                 let mode = it.mode.map(|mode| format!("{:04o}", mode & 0o7777));

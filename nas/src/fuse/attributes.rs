@@ -11,8 +11,10 @@ use rustix::io::Errno;
 
 use super::Mount;
 use super::access::{Access, Caller};
+use crate::backing::ACCESS_ACL;
 use crate::filesystem::{FileId, Handle, Stat, linux};
 use crate::mark::{self, Mark, State, Time};
+use crate::rights::narrowed;
 use crate::usage::Usage;
 use crate::{headroom, owner};
 
@@ -105,6 +107,10 @@ impl Mount {
             .then(|| backing.holder(id, file).stat())
             .transpose()?;
         let rights = root.as_ref().unwrap_or(&meta);
+        let read_acl = || backing.holder(id, file).attribute(ACCESS_ACL.as_ref());
+        let narrows = self.volume.settings.narrow_modes && !meta.is_symlink();
+        let acl = narrows.then(read_acl).transpose()?.flatten();
+        let mode = narrowed(rights.mode, &acl.unwrap_or_default());
         let mtime = stub.as_ref().map_or(meta.mtime, |mark| mark.mtime);
         let usage = meta.is_file().then(|| Usage::read(file, &meta));
         Ok(FileAttr {
@@ -120,7 +126,7 @@ impl Mount {
             ctime: usage.map_or(meta.ctime, |it| it.ctime(&meta, mtime)).into(),
             crtime: UNIX_EPOCH,
             kind: kind(meta.mode),
-            perm: (rights.mode & 0o7777) as u16,
+            perm: (mode & 0o7777) as u16,
             nlink: meta.links as u32 - u32::from(root.is_some() && meta.links > 2),
             uid: rights.user,
             gid: rights.group,

@@ -217,6 +217,7 @@ impl Filesystem for Overlay {
         let caller = Caller::of(request);
         let apply = move |mount: &Mount| {
             let result = mount.change(node, &change).and_then(|()| {
+                size.inspect(|size| mount.log(caller, Access::Truncate(node, *size)));
                 mount.log(caller, Access::Change(node, &change));
                 mount.stat(node)
             });

@@ -55,7 +55,12 @@ impl Mount {
                 if self.volume.settings.apple_double {
                     self.volume.prepare_fork(&place, &file)?;
                 }
-                return self.introduce(&backing.child(&file, name)?, Some(place));
+                let found = backing.child(&file, name)?;
+                if self.volume.settings.apple_double && found.meta.is_dir() {
+                    // The folder must stay usable.
+                    let _ = self.volume.keep_folder_fork(&found);
+                }
+                return self.introduce(&found, Some(place));
             }
         };
         self.introduce(&found, None)

@@ -54,6 +54,10 @@ impl Version {
         header(&self.headers, REPLICA).or(header(&self.headers, ORIGINAL))
     }
 
+    fn written(&self) -> Option<u64> {
+        self.origin()?.rsplit('/').next()?.parse().ok()
+    }
+
     fn etag(&self) -> String {
         header(&self.headers, "etag").unwrap().replace('"', "")
     }
@@ -75,6 +79,13 @@ impl Objects {
         own.retain(|it| !deletes || has(theirs, it) || !it.headers.contains_key(REPLICA));
         for version in theirs.iter().rev() {
             if has(&self.keys[key], version) || version.body.is_none() && !deletes {
+                continue;
+            }
+            // The later write stays current.
+            if self.keys[key]
+                .first()
+                .is_some_and(|it| it.written() > version.written())
+            {
                 continue;
             }
             let mut fields = version.headers.clone();

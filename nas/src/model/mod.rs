@@ -83,6 +83,7 @@ fn settings() -> Settings {
         scanners: vec![SCANNER],
         audit_log: None,
         apple_double: true,
+        narrow_modes: false,
     }
 }
 

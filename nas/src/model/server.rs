@@ -134,10 +134,14 @@ impl Server {
         let Clients {
             volume, filesystem, ..
         } = &self.clients;
+        // The files that may make way are colder than the first read.
+        self.clients.world.sleep(Duration::from_secs(1));
         if let Ok(found) = volume.backing.find(id) {
             let active = volume.files.get(id);
             let _open = active.state.lock();
-            volume.note_passes((id, &found.file), 2);
+            volume.note_whole_read((id, &found.file));
+            self.clients.world.sleep(Duration::from_secs(2));
+            volume.note_whole_read((id, &found.file));
         }
         filesystem.peek(|image| image.capacity = (image.used() + 40_000) * 100 / 85 - 30_000);
         // The recalls of clients need room.

@@ -372,6 +372,11 @@ fn an_upload_that_never_left_the_first_site_displaces_nothing_on_the_way_back() 
     }
     let listing = sites.listing();
     assert!(listing.starts_with("a=newer a.conflict-") && listing.ends_with("=stranded"));
+    // The second site can follow again, although it refuses that version.
+    sites.server.sync().unwrap();
+    sites.replicate(1);
+    sites.follower.follow(false).unwrap();
+    assert_eq!(view(sites.tree()), view(sites.server.clients.tree()));
 }
 
 #[test]
@@ -382,4 +387,51 @@ fn uploads_of_a_promoted_server_without_a_catalog_keep_their_names_in_a_restore(
     sites.server.upload_due();
     sites.server.restore().unwrap();
     assert!(sites.listing().starts_with("a=new"));
+}
+
+#[test]
+fn a_writer_that_was_not_fenced_displaces_and_exposes_nothing() {
+    let mut sites = replicated();
+    let old = &sites.server.clients;
+    old.save("a", Action::Save, (1000, 0o600), b"secret");
+    old.make("hr", New::Folder(0o700), 1000).unwrap();
+    old.create("hr/pay", (1000, 0o644), b"secret");
+    sites.server.upload_due();
+    sites.promote(None).unwrap();
+    let world = &sites.world;
+    for key in ["a", "hr/pay"] {
+        let from = world.elsewhere.lock();
+        (world.objects.lock()).replicate((key, &from), false, world.now_ms());
+    }
+    let clients = &sites.server.clients;
+    clients.volume.follow(true).unwrap();
+    let mut tree = clients.tree();
+    assert_eq!(
+        (tree.len(), clients.find("hr").meta.mode & 0o777),
+        (3, 0o700)
+    );
+    assert_eq!(tree.remove("a").unwrap().body.unwrap(), "old");
+    assert!(tree.values().all(|file| !file.is_public));
+}
+
+#[test]
+fn a_file_that_the_old_site_wrote_later_replicates_once_it_is_renewed() {
+    let mut sites = replicated();
+    sites.promote(None).unwrap();
+    let clients = sites.server.clients.clone();
+    clients.save("a", Action::Save, (1000, 0o644), b"new");
+    sites.server.sync().unwrap();
+    let id = clients.find("a").id;
+    clients.volume.migrate(id, KEEP).unwrap();
+    (sites.world.elsewhere.lock()).ingest("a", "later".into(), sites.world.now_ms());
+    for is_renewed in [false, true] {
+        if is_renewed {
+            let place = clients.volume.nodes.place(id).unwrap();
+            clients.volume.renew(id, &place).unwrap();
+            sites.server.sync().unwrap();
+        }
+        sites.replicate(1);
+        sites.follower.follow(false).unwrap();
+        assert_eq!(view(sites.tree()) == view(clients.tree()), is_renewed);
+    }
 }

@@ -106,6 +106,9 @@ fn an_owner_recalls_and_pins_until_a_time_and_never_fills_the_volume() {
     }
     assert_eq!(server.stubs(), "b y");
     let clients = &server.clients;
+    let found = clients.find("y");
+    let refused = clients.volume.answer((found.id, &found.file), Name::Pin);
+    assert!(refused.is_err(), "a pin without room has ended");
     clients.volume.free().unwrap();
     assert_eq!(server.stubs(), "b y", "the low watermark spares them");
     clients.world.sleep(5 * HOUR);

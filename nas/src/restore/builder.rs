@@ -17,9 +17,9 @@ use crate::catalog::{Inode, Record};
 use crate::filesystem::{Creator, FileId, Handle, New, unless_gone};
 use crate::heirs::{self, Unprotected};
 use crate::mark::{Mark, State};
-use crate::names;
 use crate::rights::{self, Digest, Rights};
 use crate::upload::meta;
+use crate::{names, stranded};
 
 /// The defects of a built tree, by path.
 #[derive(Default)]
@@ -28,6 +28,8 @@ pub(crate) struct Shortfalls {
     pub(crate) outdated: Vec<PathBuf>,
     /// Files and folders whose rights are not known, and which only their owner may use.
     pub(crate) closed: Vec<PathBuf>,
+    /// Uploads that had never reached the site of the catalog.
+    pub(crate) stranded: Vec<PathBuf>,
     pub(crate) warnings: Vec<String>,
 }
 
@@ -37,6 +39,7 @@ struct Flaw {
     is_missing: bool,
     is_outdated: bool,
     is_closed: bool,
+    is_stranded: bool,
     /// The rights that the folders above it must have.
     above: Option<Digest>,
 }
@@ -290,8 +293,11 @@ impl<'a> Builder<'a> {
         let has_digest = upload.rights.digest.is_some();
         let home = if has_digest { &folder } else { self.scratch };
         let new = self.backing.new_stub(home, upload.object, upload.mtime)?;
+        let is_stranded = upload.standing == Standing::Stranded;
+        is_stranded.then(|| stranded::set(&new.file)).transpose()?;
         let flaw = Flaw {
             is_missing: false,
+            is_stranded,
             is_outdated: upload.was_open,
             is_closed: restrict(&new.file, &upload.rights)?,
             above: upload
@@ -345,6 +351,9 @@ impl<'a> Builder<'a> {
                 flaw.is_closed = true;
             }
             let path = self.path(&place);
+            found
+                .stranded
+                .extend(flaw.is_stranded.then(|| path.clone()));
             found.closed.extend(flaw.is_closed.then(|| path.clone()));
             found
                 .outdated

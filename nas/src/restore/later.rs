@@ -48,6 +48,14 @@ pub(crate) struct Upload {
     pub(crate) standing: Standing,
 }
 
+impl Upload {
+    /// The epoch of the server that wrote it.
+    pub(crate) fn epoch(&self) -> u32 {
+        let first = self.file.split('-').next();
+        first.and_then(|text| text.parse().ok()).unwrap_or(0)
+    }
+}
+
 #[derive(Default)]
 pub(crate) struct Later {
     /// The newest upload of each file.
@@ -67,10 +75,9 @@ impl Cluster {
             let Some((translator, origin)) = foreign.zip(upload.origin.as_ref()) else {
                 return anyhow::Ok(Standing::Later);
             };
-            let its_epoch = upload.file.split('-').next().and_then(|it| it.parse().ok());
             Ok(match translator.tag_there(&upload.object.key, origin)? {
                 // A server that had taken over here has written no catalog.
-                None if its_epoch > Some(epoch) => Standing::Later,
+                None if upload.epoch() > epoch => Standing::Later,
                 None => Standing::Stranded,
                 Some(_) if origin.written_ms < begun_ms => Standing::Early,
                 Some(_) => Standing::Later,

@@ -14,14 +14,14 @@ use serde::Serialize;
 use self::builder::Builder;
 use self::later::Standing;
 use crate::backing::{Backing, STATE};
-use crate::catalog::{Catalog, Record};
+use crate::catalog::{Catalog, Listed, Record};
 use crate::cluster::Cluster;
 use crate::config::Folder;
 use crate::filesystem::FileSystem;
 use crate::filesystem::linux::Linux;
 use crate::follower::mirror::Mirror;
 use crate::ledger::{BATCH, Known, Ledger};
-use crate::mark::{Mark, Object};
+use crate::mark::Mark;
 use crate::sites::ORIGINS;
 
 /// The result of a restore.
@@ -43,6 +43,8 @@ pub struct Restored {
     pub outdated: Vec<String>,
     /// The files and folders whose rights are not known, and which only their owner may use.
     pub closed: Vec<String>,
+    /// The files with uploads of this site that had never reached the site of the catalog.
+    pub stranded: Vec<String>,
     /// Whether the former writer is at another site, where nothing can fence it.
     pub unfenced: bool,
     /// Catalogs that could not be read, and attributes that could not be set.
@@ -74,13 +76,17 @@ pub(crate) fn restore_into(
     }
     let mut restored = Restored::default();
     let catalog = cluster.choose_catalog((0, &ledger), &mut restored.warnings)?;
+    // The newest catalog tells where the writer is, even if it was passed over.
+    let newest = cluster.catalogs()?.into_iter().rfind(Listed::is_complete);
+    let newest = newest.and_then(|listed| cluster.open_catalog(listed).ok());
+    let mut known = newest.iter().chain(&catalog);
+    restored.unfenced = known.next().is_some_and(|it| it.manifest.site.is_some());
     if !is_follower || catalog.is_none() {
         backing.empty(&backing.root)?;
     }
     if let Some(catalog) = &catalog {
         restored.catalog = Some(catalog.listed.name.clone());
         restored.catalog_ms = Some(catalog.manifest.begun_ms);
-        restored.unfenced = catalog.manifest.site.is_some();
         catalog.load_ledger(cluster, &ledger)?;
     } else {
         cluster.index_origins(&ledger)?;
@@ -110,6 +116,7 @@ pub(crate) fn restore_into(
     };
     restored.never_uploaded = texts(shortfalls.never_uploaded);
     (restored.outdated, restored.closed) = (texts(shortfalls.outdated), texts(shortfalls.closed));
+    restored.stranded = texts(shortfalls.stranded);
     restored.warnings.extend(shortfalls.warnings);
     enter_files(&backing, &ledger, &mut restored)?;
     Ok(restored)
@@ -155,9 +162,9 @@ impl Cluster {
             match opened.and_then(read) {
                 Ok((_, catalog)) if catalog.manifest.volume != self.volume => {}
                 Ok((None, catalog)) => return Ok(Some(catalog)),
-                Ok((Some(Object { key, .. }), catalog)) => {
+                Ok((Some(missing), catalog)) => {
                     warnings.push(format!(
-                        "not all files of catalog {name} were replicated, such as {key:?}"
+                        "not all files of catalog {name} were replicated, such as {missing}"
                     ));
                     partial.get_or_insert(catalog);
                 }

@@ -81,7 +81,7 @@ impl Sequence {
     /// The numbers to fetch. A client that takes every other frame, or only headers, gets none.
     fn ahead(&self) -> std::ops::Range<u64> {
         let is_dense = 4 * self.opens > 3 * (self.last - self.first + 1);
-        let is_whole = self.recent.iter().any(|stream| stream.passes() > 0);
+        let is_whole = self.recent.iter().any(|stream| stream.is_mostly_read());
         let is_playing = self.opens >= 3 && is_dense && is_whole;
         let depth = u64::from(is_playing) * DEPTH_MAX.min(2 * self.opens);
         self.fetched.max(self.last) + 1..self.last + depth + 1
@@ -100,10 +100,15 @@ struct Table {
 pub(crate) struct Frames(Mutex<Table>);
 
 impl Volume {
-    /// Follows a client's open of a stub.
-    pub(crate) fn follow_frames(&self, routes: &Arc<Routes>, id: FileId, stream: Arc<Stream>) {
+    /// Ends the volume's own open of a frame.
+    pub(crate) fn stop_expecting(&self, id: FileId) {
         let expected = self.frames.0.lock().expected.remove(&id);
         expected.inspect(|(opened, _)| self.close(opened));
+    }
+
+    /// Follows a client's open of a stub.
+    pub(crate) fn follow_frames(&self, routes: &Arc<Routes>, id: FileId, stream: Arc<Stream>) {
+        self.stop_expecting(id);
         let place = self.nodes.place(id);
         let frame = place.and_then(|it| Some((it.folder, Pattern::of(&it.name)?)));
         let Some((folder, (pattern, number))) = frame else {

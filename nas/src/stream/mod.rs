@@ -77,10 +77,8 @@ impl Stream {
         self.taken.fetch_add(bytes, Relaxed);
     }
 
-    /// How often the file was read. More than half of it counts as once.
-    pub(crate) fn passes(&self) -> u64 {
-        let size = self.object.size.max(1);
-        (self.taken.load(Relaxed) + (size - 1) / 2) / size
+    pub(crate) fn is_mostly_read(&self) -> bool {
+        self.taken.load(Relaxed) > self.object.size / 2
     }
 
     /// Changes the windows, and drops the spans that are of no more use.

@@ -47,7 +47,13 @@ pub enum NasCommand {
         by_owner: bool,
     },
     /// Uploads files now.
-    Premigrate(PathArgs),
+    Premigrate {
+        #[command(flatten)]
+        path: PathArgs,
+        /// Makes new versions of uploaded files too, for those that replication has skipped.
+        #[arg(long)]
+        again: bool,
+    },
     /// Uploads files, and frees their local data. Pinned files stay.
     Migrate(PathArgs),
     /// Downloads the data of stubs. Without root, it asks for the recall of your own files.
@@ -176,7 +182,8 @@ pub(crate) async fn run(command: NasCommand) -> Result<()> {
             by_owner: true,
         } => path.run(Command::Owners),
         NasCommand::Status { path, .. } => path.run(Command::Status),
-        NasCommand::Premigrate(path) => path.run(Command::Premigrate),
+        NasCommand::Premigrate { path, again: true } => path.run(Command::Renew),
+        NasCommand::Premigrate { path, .. } => path.run(Command::Premigrate),
         NasCommand::Migrate(path) => path.run(Command::Migrate),
         NasCommand::Recall(path) if !is_root => owner::recall(&path, None),
         NasCommand::Recall(path) => path.run(Command::Recall),

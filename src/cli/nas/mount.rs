@@ -93,6 +93,9 @@ pub struct MountArgs {
     /// Moves resource forks from Samba's attributes to the ._ files of its module fruit.
     #[arg(long)]
     apple_double: bool,
+    /// Shows modes that give nobody more than the ACLs, for NFS-Ganesha, which ignores those.
+    #[arg(long)]
+    narrow_modes: bool,
     /// Leaves the bare mount point writable, for a share that stops its server with the mount.
     #[arg(long, hide = true)]
     supervised: bool,
@@ -139,6 +142,7 @@ impl Policy {
             scanners: self.scanner_uid.clone(),
             audit_log: self.audit_log.clone().map(PathBuf::from),
             apple_double: false,
+            narrow_modes: false,
         })
     }
 
@@ -174,6 +178,7 @@ pub(super) async fn run(args: MountArgs) -> Result<()> {
     let mut settings = args.policy.settings()?;
     (settings.protect_mount_point, settings.with_uuid) = (!args.supervised, args.with_uuid);
     settings.apple_double = args.apple_double;
+    settings.narrow_modes = args.narrow_modes;
     let folder = Folder::lock(&args.backing)?;
     let config = folder.config()?.with_context(|| {
         format!(
@@ -240,6 +245,7 @@ fn write_unit(args: &MountArgs, backing: &Path, bucket: &str, units: &Path) -> R
         .into_iter()
         .chain(args.with_uuid.then(|| "--with-uuid".to_owned()))
         .chain(args.apple_double.then(|| "--apple-double".to_owned()))
+        .chain(args.narrow_modes.then(|| "--narrow-modes".to_owned()))
         .map(|it| format!(" {}", systemd::quote(&it)))
         .collect();
     let text = format!(

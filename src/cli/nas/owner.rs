@@ -126,6 +126,10 @@ pub(super) fn recall(args: &PathArgs, pin: Option<Duration>) -> Result<()> {
         )),
         _ => Ok(()),
     });
+    if pin.is_some() && files.report.files.contains_key("failed") && !files.own.is_empty() {
+        let note = "The other files are pinned; `enfilade nas unpin` ends that.";
+        files.report.notes.push(note.to_owned());
+    }
     files.finish(args)
 }
 

@@ -34,7 +34,14 @@ fn condition(report: &NasReport) -> String {
     match (faults.into_iter().flatten().next(), &state.following) {
         (Some(fault), _) => format!("failing: {fault}"),
         (None, Some(following)) => match following.lag_seconds {
-            Some(seconds) => format!("shows the state of {} ago", age(seconds)),
+            Some(seconds) => {
+                let cause = following.waiting.as_ref().map(|it| format!("; {it}"));
+                format!(
+                    "shows the state of {} ago{}",
+                    age(seconds),
+                    cause.unwrap_or_default()
+                )
+            }
             None => "waits for its first catalog".to_owned(),
         },
         (None, None) if state.pending_files > 0 => {

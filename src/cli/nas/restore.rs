@@ -111,6 +111,7 @@ pub(super) async fn run(args: &VolumeArgs, promotes: bool) -> Result<()> {
             ("never uploaded", &restored.never_uploaded),
             ("older content", &restored.outdated),
             ("closed to others", &restored.closed),
+            ("only at this site", &restored.stranded),
             ("warning", &restored.warnings),
         ] {
             for line in lines {

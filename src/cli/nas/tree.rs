@@ -140,7 +140,8 @@ fn by_owner(owners: &BTreeMap<u32, Owner>) -> String {
     owners.sort_by_key(|(_, owner)| std::cmp::Reverse(owner.total.bytes));
     let size = |bytes| ByteSize::bytes(bytes).to_string();
     let row = |(id, owner): (&u32, &Owner)| {
-        let migrated = owner.files.get("migrated").map_or(0, |count| count.bytes);
+        let bytes = |label| owner.files.get(label).map_or(0, |count| count.bytes);
+        let migrated = bytes("migrated");
         vec![
             owner.name.clone().unwrap_or_default(),
             id.to_string(),
@@ -148,9 +149,12 @@ fn by_owner(owners: &BTreeMap<u32, Owner>) -> String {
             size(owner.total.bytes),
             size(owner.total.bytes - migrated),
             size(migrated),
+            size(bytes("pinned")),
         ]
     };
-    let titles = ["OWNER", "UID", "FILES", "SIZE", "LOCAL", "MIGRATED"];
+    let titles = [
+        "OWNER", "UID", "FILES", "SIZE", "LOCAL", "MIGRATED", "PINNED",
+    ];
     let titles = Vec::from(titles.map(str::to_owned));
     table(&Vec::from_iter(
         [titles].into_iter().chain(owners.into_iter().map(row)),
@@ -191,7 +195,7 @@ fn history(states: &[PathState]) -> String {
         let content = match (&state.object, state.is_outdated) {
             (Some((_, version)), false) => format!("version {version}"),
             (Some((_, version)), true) => format!("version {version}, older than the file"),
-            (None, true) => "not uploaded yet".to_owned(),
+            (None, true) => "not in the bucket".to_owned(),
             (None, false) => String::new(),
         };
         let size = state.object.as_ref().map(|_| ByteSize::bytes(state.size));

@@ -30,9 +30,9 @@ pub(super) async fn serve(
     let (mut daemon, mount) = (programs::command(program), folder.join("mount"));
     daemon
         .args(["nas", "mount", "--supervised"])
-        .arg(match share.protocol {
-            Protocol::Smb => "--apple-double",
-            Protocol::Nfs => "--with-uuid",
+        .args(match share.protocol {
+            Protocol::Smb => &["--apple-double"][..],
+            Protocol::Nfs => &["--with-uuid", "--narrow-modes"],
         })
         .args(policy.words());
     daemon.arg(folder.join(BACKING)).arg(&mount);
