@@ -12,6 +12,8 @@ use std::path::Path;
 
 use anyhow::{Context as _, Result, ensure};
 use clap::Args;
+use enfilade_admin::client::Refusal;
+use http::StatusCode;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -47,15 +49,24 @@ async fn post<T: Serialize + DeserializeOwned>(
     body: &impl Serialize,
     render: impl FnOnce(&T) -> String,
 ) -> Result<()> {
-    let response = client(args)?.post(path, body).await;
-    let value: T = response.map_err(|error| match error.to_string().contains("no such route") {
-        true => error.context(
+    let client = client(args)?;
+    let response = client.post(path, body).await;
+    // A missing item is a 404 too, but only a server without identities has no list of users.
+    let is_too_old = is_not_found(&response) && is_not_found(&client.get::<Value>("users").await);
+    let value: T = match is_too_old {
+        true => response.context(
             "the server is too old to manage identities: upgrade every process, then run \
              `enfilade upgrade finish`",
-        ),
-        false => error,
-    })?;
+        )?,
+        false => response?,
+    };
     print(args, &value, || render(&value))
+}
+
+fn is_not_found<T>(response: &Result<T>) -> bool {
+    let error = response.as_ref().err();
+    let refusal = error.and_then(|error| error.downcast_ref::<Refusal>());
+    refusal.is_some_and(|refusal| refusal.status == StatusCode::NOT_FOUND)
 }
 
 /// Applies `verb`, such as `remove`, to an item and prints that the `noun` is removed.
