@@ -166,6 +166,8 @@ python_environment moto "$tests/requirements-moto.txt"
 export MOTO=$tools/moto/bin/moto_server
 python_environment crt "$tests/requirements-crt.txt"
 export CRT_PYTHON=$tools/crt/bin/python
+python_environment openapi "$tests/requirements-openapi.txt"
+export OPENAPI_PYTHON=$tools/openapi/bin/python
 python_environment clients "$tests/requirements.txt"
 install_chromium
 

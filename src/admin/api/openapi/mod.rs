@@ -1,6 +1,7 @@
 //! The OpenAPI description of the routes below `/admin/v1`.
 
 pub(super) mod body;
+mod plain;
 
 use enfilade_host::version::VERSION;
 use serde_json::{Value, json};
@@ -46,7 +47,7 @@ pub(super) fn description() -> Value {
         "tags": sections,
         "paths": paths,
         "components": {
-            "schemas": schemas,
+            "schemas": plain::schemas(&schemas),
             "securitySchemes": {
                 "basic": basic("An access key and its secret key, or the root credentials. \
                     Temporary credentials add the header `x-amz-security-token`."),

@@ -59,8 +59,8 @@ fn type_of(schema: &Value) -> String {
         .iter()
         .map(|kind| match kind.as_str().unwrap_or_default() {
             "array" if items["oneOf"].is_array() => format!("list of ({})", type_of(items)),
-            "array" if items.is_object() => format!("list of {}", type_of(items)),
-            "array" => format!("[{}]", list(&schema["prefixItems"], ", ", type_of)),
+            "array" if schema["maxItems"] == 2 => format!("pair of {}", type_of(items)),
+            "array" => format!("list of {}", type_of(items)),
             "object" if !fields.is_empty() => format!("{{{}}}", fields.join(", ")),
             "object" if values.is_object() => format!("map of {}", type_of(values)),
             kind => kind.to_owned(),
@@ -121,6 +121,13 @@ fn definition(schema: &Value) -> String {
             _ => format!("\nIt has the fields of {}.\n", type_of(part)),
         });
         return parts.collect();
+    }
+    if schema["oneOf"].is_array() && schema["properties"].is_object() {
+        let fields = members(&schema["properties"]).into_iter();
+        let fields: Vec<_> = fields
+            .map(|(name, field)| format!("`{name}` ({})", type_of(field)))
+            .collect();
+        return format!("\nIt has exactly one of {}.\n", fields.join(", "));
     }
     if let Some(choices) = schema["oneOf"].as_array() {
         let rows = choices

@@ -44,17 +44,25 @@ fn evaluate<'a>(schema: &Value, value: &'a Value) -> Result<Vec<&'a str>, String
     if let Some(name) = required.find(|name| value.get(name).is_none()) {
         return Err(format!("{name} is missing"));
     }
-    for (index, element) in elements(value).iter().enumerate() {
-        match schema["prefixItems"].get(index).or(schema.get("items")) {
-            Some(Value::Bool(false)) => return Err(format!("{value} is too long")),
-            Some(item) => check(item, element)?,
-            None => {}
+    if let Some(list) = value.as_array() {
+        let bound = |name: &str, default| schema[name].as_u64().unwrap_or(default);
+        if !(bound("minItems", 0)..=bound("maxItems", u64::MAX)).contains(&(list.len() as u64)) {
+            return Err(format!("{value} has the wrong length"));
         }
     }
+    for element in elements(value) {
+        check(&schema["items"], element)?;
+    }
     let others = &schema["additionalProperties"];
-    let is_opaque = ["properties", "additionalProperties", "allOf", "oneOf"]
-        .iter()
-        .all(|keyword| schema[keyword].is_null());
+    let is_opaque = [
+        "properties",
+        "additionalProperties",
+        "allOf",
+        "oneOf",
+        "required",
+    ]
+    .iter()
+    .all(|keyword| schema[keyword].is_null());
     for (name, member) in members(value) {
         match schema["properties"]
             .get(name)
@@ -97,5 +105,31 @@ fn a_deviation_is_found() {
         json!({}),
     ] {
         assert!(outcome(wrong.clone()).is_err(), "{wrong}");
+    }
+}
+
+#[test]
+fn a_pair_has_two_elements() {
+    let schema = &DESCRIPTION["components"]["schemas"]["Group"]["properties"]["range"];
+    assert_eq!(check(schema, &json!(["a", "b"])), Ok(()));
+    for wrong in [json!(["a"]), json!(["a", "b", "c"]), json!(["a", 1])] {
+        assert!(check(schema, &wrong).is_err(), "{wrong}");
+    }
+}
+
+#[test]
+fn no_schema_has_a_form_that_stops_client_generators() {
+    let text = DESCRIPTION.to_string();
+    assert!(!text.contains("prefixItems") && !text.contains(r#""items":false"#));
+    for (name, schema) in members(&DESCRIPTION["components"]["schemas"]) {
+        let parts = elements(&schema["allOf"]).iter();
+        for reference in parts.filter_map(|part| part["$ref"].as_str()) {
+            let part = DESCRIPTION.pointer(&reference[1..]).unwrap();
+            assert!(part["oneOf"].is_null(), "{name} extends an enum");
+        }
+        let variants = elements(&schema["oneOf"]).iter();
+        for (tag, content) in variants.flat_map(|variant| members(&variant["properties"])) {
+            assert!(content["properties"].is_null(), "{name}.{tag} has no name");
+        }
     }
 }
