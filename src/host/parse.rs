@@ -1,25 +1,58 @@
-//! Parsers for durations and percentages in flags and configuration files.
+//! The parsers that all flags and configuration files share.
 
-use anyhow::Result;
+use std::io::Write as _;
+use std::time::Duration;
 
-/// Parses a duration such as `90s` or `1h30m` into a positive, whole number of seconds.
-pub fn seconds(text: &str) -> Result<u64, String> {
-    // humantime reads `M` as months, but `30M` most likely stands for minutes.
-    if text.contains('M') {
-        return Err(format!(
-            "'{text}' is ambiguous: write m for minutes or d for days"
-        ));
-    }
+/// Warns on standard error about a value that is accepted, but may not mean what was intended.
+fn warn(text: &str) {
+    let _ = writeln!(std::io::stderr(), "warning: {text}");
+}
+
+/// Parses a duration such as `90s`, `1h30m` or `6 months`, in any letter case.
+pub fn duration(text: &str) -> Result<Duration, String> {
     // humantime rejects a leading plus sign, which existing configurations may contain.
-    match humantime::parse_duration(text.strip_prefix('+').unwrap_or(text)) {
-        Ok(time) if time.as_secs() > 0 && time.subsec_nanos() == 0 => Ok(time.as_secs()),
-        Ok(_) => Err(format!(
+    let plain = text.strip_prefix('+').unwrap_or(text).to_ascii_lowercase();
+    let time = humantime::parse_duration(&plain)
+        .map_err(|_| format!("'{text}' is not a duration: write a number and s, m, h or d"))?;
+    let mut units = text.split(|c: char| !c.is_alphabetic());
+    match units.any(|unit| unit == "M") && !time.is_zero() {
+        true => Err(format!(
+            "'{text}' is ambiguous: write m for minutes or d for days"
+        )),
+        false => Ok(time),
+    }
+}
+
+/// Like [`duration`], for the flags of `nas`, which have always read `M` as months.
+pub fn duration_with_months(text: &str) -> Result<Duration, String> {
+    duration(text).or_else(|error| {
+        let time = humantime::parse_duration(text).map_err(|_| error)?;
+        warn(&format!("M in '{text}' means months; write m for minutes"));
+        Ok(time)
+    })
+}
+
+/// Parses a [`duration`] into a positive, whole number of seconds.
+pub fn seconds(text: &str) -> Result<u64, String> {
+    match duration(text)? {
+        time if time.as_secs() > 0 && time.subsec_nanos() == 0 => Ok(time.as_secs()),
+        _ => Err(format!(
             "'{text}' is not a positive, whole number of seconds"
         )),
-        Err(_) => Err(format!(
-            "'{text}' is not a duration: write a number and s, m, h or d"
-        )),
     }
+}
+
+/// Parses a number of days, or a [`duration`] of whole days.
+pub fn days(text: &str) -> Result<u32, String> {
+    let day = Duration::from_secs(86_400).as_nanos();
+    let whole = || {
+        let nanos = duration(text).ok()?.as_nanos();
+        u32::try_from(nanos / day)
+            .ok()
+            .filter(|_| nanos.is_multiple_of(day))
+    };
+    let days = text.parse().ok().or_else(whole);
+    days.ok_or_else(|| format!("'{text}' is not a whole number of days"))
 }
 
 /// Parses a percentage into parts per million.
@@ -55,5 +88,22 @@ mod tests {
         assert_eq!(millionths("1.5"), Ok(15_000));
         assert_eq!(millionths("0.1%"), Ok(1000));
         assert!(millionths("-1").is_err() && millionths("x").is_err());
+    }
+
+    #[test]
+    fn durations_ignore_case_unless_that_is_ambiguous() {
+        for text in ["30d", "2w", "1h 30min", "90 seconds", "6 months", "1y"] {
+            let time = humantime::parse_duration(text).unwrap();
+            for text in [text.to_owned(), text.to_uppercase()] {
+                assert_eq!(duration(&text), Ok(time), "{text}");
+                assert_eq!(duration_with_months(&text), Ok(time), "{text}");
+            }
+        }
+        assert!(duration("6M").unwrap_err().contains("ambiguous"));
+        assert_eq!(duration_with_months("6M"), duration("6 months"));
+        assert!(duration_with_months("1H30M").is_err());
+        assert_eq!(duration("0M"), Ok(Duration::ZERO));
+        assert_eq!(["14", "14D", "2w"].map(days), [Ok(14), Ok(14), Ok(14)]);
+        assert!(days("36h").is_err() && days("-1").is_err());
     }
 }

@@ -5,7 +5,19 @@ import subprocess
 import threading
 from http.server import BaseHTTPRequestHandler, HTTPServer
 
+import pytest
+
 import cluster
+
+
+@pytest.fixture(scope="module")
+def own(clean_environment, tmp_path_factory):
+    """A cluster with the bucket `media` and the tier `COLD`."""
+    with cluster.start(tmp_path_factory.mktemp("typed"), "--drives", "1") as server:
+        server.client("s3").create_bucket(Bucket="media")
+        server.client("s3").put_object(Bucket="media", Key="current/a", Body=bytes(2048))
+        server.admin("tier", "add", "COLD", tmp_path_factory.mktemp("tier") / "cold")
+        yield server
 
 
 def command(url, *words):
@@ -22,11 +34,19 @@ class WithoutRoutes(BaseHTTPRequestHandler):
     do_POST = do_GET
 
 
-def test_only_a_server_without_identities_is_called_too_old(server):
-    missing = command(server.url("admin"), "user", "remove", "no such route").stderr
+def test_only_a_server_without_identities_is_called_too_old(own):
+    missing = command(own.url("admin"), "user", "remove", "no such route").stderr
     assert "does not exist" in missing and "too old" not in missing
     with HTTPServer(("127.0.0.1", 0), WithoutRoutes) as old:
         threading.Thread(target=old.serve_forever, daemon=True).start()
         refusal = command(f"http://127.0.0.1:{old.server_port}", "user", "remove", "ann").stderr
         old.shutdown()
     assert "too old" in refusal
+
+
+def test_durations_are_read_in_any_case_and_echoed_in_words(own):
+    rule = ["tier", "rule", "set", "media/old/", "--after"]
+    for typed, words in [("30D", "30 days"), ("6 Months", "6 months"), ("6m", "6 minutes")]:
+        assert f"when {words} old" in own.admin(*rule, typed)
+    own.admin("tier", "update", "COLD", "--keep-deleted", "36H")
+    assert "1 day 12 hours" in own.admin("tier", "show", "COLD")

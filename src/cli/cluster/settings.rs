@@ -8,7 +8,7 @@ use enfilade_admin::model::Tuning;
 use enfilade_admin::model::inline::InlineDays;
 use enfilade_gateway::jobs::REAL_DAY;
 use enfilade_host::parse::{millionths, seconds};
-use enfilade_host::plural::counted;
+use enfilade_host::plural::{counted, in_words};
 use enfilade_placement::units::ByteSize;
 
 use crate::AdminArgs;
@@ -106,7 +106,7 @@ fn format_settings(tuning: &Tuning) -> String {
         ("repair rate per drive", rate(tuning.repair_rate)),
         ("minimum move rate", rate(tuning.pace_floor)),
         ("maximum move rate", rate(tuning.pace_ceiling)),
-        ("lifecycle day", humantime::format_duration(day).to_string()),
+        ("lifecycle day", in_words(day.as_secs())),
         ("move inline objects", inline),
     ];
     let tier = (tuning.backup_tier.clone()).map(|name| ("backup tier", name));

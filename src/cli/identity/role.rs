@@ -6,6 +6,7 @@ use anyhow::Result;
 use clap::{Args, Subcommand};
 use enfilade_admin::model::identity::{AddRole, Role};
 use enfilade_host::parse;
+use enfilade_host::plural::in_words;
 
 use super::{NameArgs, apply, document, item, joined, post, read_text, table};
 use crate::AdminArgs;
@@ -84,8 +85,7 @@ pub(crate) async fn run(command: RoleCommand) -> Result<()> {
 
 fn list(roles: &[Role]) -> String {
     let row = |role: &Role| {
-        let longest = std::time::Duration::from_secs(role.max_session_seconds.into());
-        let longest = humantime::format_duration(longest).to_string();
+        let longest = in_words(role.max_session_seconds.into());
         [
             role.name.clone(),
             role.arn.clone(),

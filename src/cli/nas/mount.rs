@@ -10,12 +10,11 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use clap::{Args, value_parser};
 use enfilade_host::files::{self, Secrecy};
-use enfilade_host::os;
 use enfilade_host::shell::quote;
 use enfilade_host::signals::StopSignals;
+use enfilade_host::{os, parse};
 use enfilade_nas::{Daemon, Folder, Settings};
 use enfilade_placement::units::ByteSize;
-use humantime::parse_duration;
 use serde::{Deserialize, Serialize};
 use tokio::task::block_in_place;
 
@@ -103,7 +102,8 @@ pub struct MountArgs {
 
 fn duration(text: &str) -> Result<Duration, String> {
     let century = Duration::from_secs(100 * 365 * 86_400);
-    let time = parse_duration(text).ok().filter(|time| *time <= century);
+    let time = parse::duration_with_months(text).ok();
+    let time = time.filter(|time| *time <= century);
     time.ok_or_else(|| {
         "expected a duration of at most 100 years, such as 90s, 12h or 30d".to_owned()
     })

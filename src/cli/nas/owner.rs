@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
+use enfilade_host::parse;
 use enfilade_nas::control::Report;
 use enfilade_nas::{PIN_MAX, owner};
 
@@ -15,7 +16,7 @@ use super::tree::{PathArgs, Problems};
 const POLL: Duration = Duration::from_millis(50);
 
 pub(super) fn pin_time(text: &str) -> Result<Duration, &'static str> {
-    let time = humantime::parse_duration(text).ok();
+    let time = parse::duration_with_months(text).ok();
     let time = time.filter(|time| !time.is_zero() && *time <= PIN_MAX);
     time.ok_or("expected a duration of at most 90 days, such as 12h or 7d")
 }

@@ -5,13 +5,13 @@ pub mod credentials;
 pub(crate) mod replication;
 
 use std::fmt::Write as _;
-use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use clap::{Args, Subcommand};
 use enfilade_admin::client::AdminClient;
 use enfilade_admin::model::remotes::{RemoteJson, RemoteSettings, RemoteState, RemoveRequest};
 use enfilade_gateway::remotes::RemoteKind;
+use enfilade_host::plural::in_words;
 use enfilade_host::settings::tls::is_exposed;
 use enfilade_placement::units::ByteSize;
 use enfilade_remote::Credentials;
@@ -255,7 +255,6 @@ pub(super) fn format_tiers(all: &[RemoteJson]) -> String {
 fn format_details(remote: &RemoteJson) -> String {
     let is_tier = remote.kind == RemoteKind::Tier;
     let amount = |count: u64, bytes: u64| format!("{count} ({})", ByteSize::bytes(bytes));
-    let duration = |seconds| humantime::format_duration(Duration::from_secs(seconds)).to_string();
     let has_copies = is_tier || remote.copies > 0;
     let options = &remote.options;
     let prices = Vec::from_iter(
@@ -295,7 +294,7 @@ fn format_details(remote: &RemoteJson) -> String {
         ("verification", remote.verification.clone()),
         ("prices", (!prices.is_empty()).then(|| prices.join(","))),
         ("owner", remote.owner.clone()),
-        ("keep deleted", remote.keep_deleted_seconds.map(duration)),
+        ("keep deleted", remote.keep_deleted_seconds.map(in_words)),
         (
             "copies",
             has_copies.then(|| amount(remote.copies, remote.bytes)),

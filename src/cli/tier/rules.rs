@@ -9,6 +9,7 @@ use enfilade_admin::model::tiering::{
 };
 use enfilade_gateway::tiering::rules::Allowance;
 use enfilade_host::parse;
+use enfilade_host::plural::in_words;
 use enfilade_placement::units::ByteSize;
 
 use crate::cluster::job;
@@ -272,8 +273,8 @@ pub(crate) fn describe(rule: &Rule) -> String {
     }
     let to = rule.to.as_deref().unwrap_or_default();
     let conditions = [
-        (rule.after_seconds).map(|seconds| format!("{} old", duration(seconds))),
-        (rule.idle_seconds).map(|seconds| format!("idle for {}", duration(seconds))),
+        (rule.after_seconds).map(|seconds| format!("{} old", in_words(seconds))),
+        (rule.idle_seconds).map(|seconds| format!("idle for {}", in_words(seconds))),
     ];
     let conditions: Vec<String> = conditions.into_iter().flatten().collect();
     if !conditions.is_empty() {
@@ -290,14 +291,6 @@ pub(crate) fn describe(rule: &Rule) -> String {
         parts.push("recall on read".to_owned());
     }
     parts.join("; ")
-}
-
-/// A duration in the largest unit that divides it.
-fn duration(seconds: u64) -> String {
-    let mut units = [(86_400, "d"), (3600, "h"), (60, "m")].into_iter();
-    let unit = units.find(|(unit, _)| seconds.is_multiple_of(*unit));
-    let (unit, name) = unit.unwrap_or((1, "s"));
-    format!("{}{name}", seconds / unit)
 }
 
 /// `BUCKET/KEY` for a terminal, with control characters escaped.
@@ -326,7 +319,7 @@ pub(crate) fn prefix(text: &str) -> Result<Prefix, String> {
 
 /// Parses a duration that may be zero.
 fn age(text: &str) -> Result<u64, String> {
-    match humantime::parse_duration(text) {
+    match parse::duration(text) {
         Ok(time) if time.is_zero() => Ok(0),
         _ => parse::seconds(text),
     }
@@ -349,8 +342,8 @@ mod tests {
 
     #[test]
     fn ages_are_printed_as_they_are_written() {
-        for text in ["0d", "45d", "36h", "90m", "61s"] {
-            assert_eq!(duration(age(text).unwrap()), text);
+        for text in ["0 seconds", "45 days", "6 months", "1 hour 30 minutes"] {
+            assert_eq!(in_words(age(text).unwrap()), text);
         }
         assert!(age("30").is_err() && age("-1d").is_err() && age("1M").is_err());
     }

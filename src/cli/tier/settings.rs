@@ -18,14 +18,14 @@ pub struct TierArgs {
     #[arg(long, value_name = "CLASS")]
     storage_class: Option<String>,
     /// Days that the provider bills for an object at least [default: those of the class].
-    #[arg(long, value_name = "DAYS")]
+    #[arg(long, value_name = "DAYS", value_parser = parse::days)]
     minimum_days: Option<u32>,
     /// Speed, and so price, of restores from an offline class [default: standard].
     #[arg(long, value_name = "SPEED")]
     #[arg(value_parser = PossibleValuesParser::new(["bulk", "standard", "expedited"]).map(speed))]
     restore_speed: Option<RestoreSpeed>,
     /// Days for which the provider keeps a restored copy online [default: 7].
-    #[arg(long, value_name = "DAYS")]
+    #[arg(long, value_name = "DAYS", value_parser = parse::days)]
     restore_days: Option<u32>,
     /// `checksum` trusts the provider's checksum if a probe shows that it is enforced; `read-back`
     /// downloads every upload [default: checksum].

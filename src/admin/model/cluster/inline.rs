@@ -1,6 +1,7 @@
 //! The setting and the request that move inline objects into volumes.
 
 use enfilade_gateway::inline::COLD_DAYS_MAX;
+use enfilade_host::parse;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 use utoipa::openapi::{ObjectBuilder, OneOfBuilder, Type};
@@ -33,7 +34,7 @@ impl InlineDays {
     pub fn parse(text: &str) -> Result<Self, String> {
         match text {
             "off" => Ok(Self::Off),
-            _ => text.parse().map(Self::After).map_err(|_| {
+            _ => parse::days(text).map(Self::After).map_err(|_| {
                 format!("write a whole number of days from 0 to {COLD_DAYS_MAX}, or off")
             }),
         }
