@@ -1,7 +1,10 @@
 //! The parsers that all flags and configuration files share.
 
 use std::io::Write as _;
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use enfilade_core::env::Env;
+use enfilade_query::Timestamp;
 
 /// Warns on standard error about a value that is accepted, but may not mean what was intended.
 fn warn(text: &str) {
@@ -55,6 +58,40 @@ pub fn days(text: &str) -> Result<u32, String> {
     days.ok_or_else(|| format!("'{text}' is not a whole number of days"))
 }
 
+/// Parses a date or a time as a search does, into milliseconds of Unix time.
+pub fn time_ms(text: &str) -> Result<u64, String> {
+    let nanos =
+        Timestamp::parse(text.trim()).and_then(|time| u128::try_from(time.unix_nanos()).ok());
+    let ms = nanos.and_then(|nanos| u64::try_from(nanos / 1_000_000).ok());
+    ms.ok_or_else(|| {
+        "write a date or a time in UTC, such as 2026-01-31 or 2026-01-31T14:05:00Z".to_owned()
+    })
+}
+
+/// Like [`time_ms`], and also reads a [`duration`] as so long before now.
+pub fn past_ms(text: &str) -> Result<u64, String> {
+    time_ms(text).or_else(|hint| {
+        let age = duration(text).map_err(|cause| format!("{cause}; or {hint}"))?;
+        let age_ms = u64::try_from(age.as_millis()).unwrap_or(u64::MAX);
+        Ok(Env::real().clock.wall_ms().saturating_sub(age_ms))
+    })
+}
+
+/// Like [`time_ms`], for `meta restore --until`, which has always ignored an offset that follows
+/// a fraction of a second.
+pub fn restore_time(text: &str) -> Result<SystemTime, String> {
+    let time = time_ms(text).map(|ms| UNIX_EPOCH + Duration::from_millis(ms));
+    let Ok(utc) = humantime::parse_rfc3339_weak(text) else {
+        return time;
+    };
+    if text.contains('+') && !text.ends_with("+00:00") {
+        warn(&format!(
+            "'{text}' is read as UTC; for its offset to count, omit the fraction of a second"
+        ));
+    }
+    Ok(utc)
+}
+
 /// Parses a percentage into parts per million.
 pub fn millionths(text: &str) -> Result<u32, String> {
     let percent: f64 = text
@@ -105,5 +142,29 @@ mod tests {
         assert_eq!(duration("0M"), Ok(Duration::ZERO));
         assert_eq!(["14", "14D", "2w"].map(days), [Ok(14), Ok(14), Ok(14)]);
         assert!(days("36h").is_err() && days("-1").is_err());
+    }
+
+    #[test]
+    fn dates_and_times_are_read_in_utc_or_at_their_offset() {
+        let new_year_ms = 1_767_225_600_000;
+        let new_year = UNIX_EPOCH + Duration::from_millis(new_year_ms);
+        for text in [
+            "2026-01-01",
+            "2026-01-01 00:00",
+            "2026-01-01T00:00:00.000Z",
+            "2026-01-01T02:00:00+02:00",
+            "20260101T000000Z",
+        ] {
+            assert_eq!(time_ms(text), Ok(new_year_ms), "{text}");
+            assert_eq!(past_ms(text), Ok(new_year_ms), "{text}");
+            assert_eq!(restore_time(text), Ok(new_year), "{text}");
+        }
+        assert_eq!(time_ms("2026-01-01T02:00:00.0+02:00"), Ok(new_year_ms));
+        assert_eq!(restore_time("2026-01-01T00:00:00.0+02:00"), Ok(new_year));
+        assert!(past_ms("2H").unwrap() < past_ms("1h").unwrap());
+        assert_eq!(past_ms(&format!("{}s", u64::MAX)), Ok(0));
+        for wrong in ["", "yesterday", "2026-02-30", "01/02/2026", "1969-12-31"] {
+            assert!(past_ms(wrong).unwrap_err().contains("UTC"), "{wrong}");
+        }
     }
 }

@@ -11,11 +11,11 @@ use enfilade_cli::metadata::recovery::RestoreStep;
 use enfilade_cluster::backup::{Restored, Target};
 use enfilade_core::client::remote;
 use enfilade_core::env::Env;
-use enfilade_host::files;
 use enfilade_host::layout::DATA_DEFAULT;
 use enfilade_host::lock::FolderLock;
 use enfilade_host::plural::counted;
 use enfilade_host::settings::NodeConfig;
+use enfilade_host::{files, parse};
 use enfilade_placement::{ClusterId, Incarnation};
 use enfilade_recovery::catalog;
 use enfilade_recovery::model::recovery::{Completeness, Verdict};
@@ -43,7 +43,7 @@ pub(crate) struct RestoreArgs {
     #[arg(long)]
     pub(crate) latest: bool,
     /// Leaves out the changes saved after this UTC time, such as 2026-01-31T14:05:00Z.
-    #[arg(long, value_name = "TIME", requires = "latest", value_parser = utc_time)]
+    #[arg(long, value_name = "TIME", requires = "latest", value_parser = parse::restore_time)]
     pub(crate) until: Option<SystemTime>,
     /// Lets the nodes that have FOLDER load its partitions, instead of restoring them all here.
     #[arg(long, conflicts_with = "latest")]
@@ -73,11 +73,6 @@ pub(crate) struct RestoreArgs {
     /// Prints JSON.
     #[arg(long)]
     pub(crate) json: bool,
-}
-
-fn utc_time(text: &str) -> Result<SystemTime, String> {
-    let hint = |error| format!("{error}: write a time in UTC, such as 2026-01-31T14:05:00Z");
-    humantime::parse_rfc3339_weak(text).map_err(hint)
 }
 
 /// The flags that apply wherever a restore runs.

@@ -1,5 +1,6 @@
 """Commands and the console read typed values as people mean them, or warn."""
 
+import json
 import os
 import subprocess
 import threading
@@ -50,3 +51,9 @@ def test_durations_are_read_in_any_case_and_echoed_in_words(own):
         assert f"when {words} old" in own.admin(*rule, typed)
     own.admin("tier", "update", "COLD", "--keep-deleted", "36H")
     assert "1 day 12 hours" in own.admin("tier", "show", "COLD")
+
+
+def test_events_begin_at_a_date_a_time_or_a_duration(own):
+    for since, are_any in [("2020-01-02", True), ("1H", True), ("2999-01-02 03:04+01:00", False)]:
+        listed = json.loads(own.admin("events", "--since", since, "--json"))
+        assert bool(listed["events"]) == are_any, since

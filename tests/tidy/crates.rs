@@ -76,6 +76,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             "placement",
             "crypto",
             "iam",
+            "query",
             "formats",
             "cluster/core",
             "cluster",

@@ -6,8 +6,7 @@ use anyhow::Result;
 use clap::Args;
 use enfilade_admin::model::events::{Event, EventList};
 use enfilade_admin::status::word;
-use enfilade_core::env::Env;
-use enfilade_host::parse::seconds;
+use enfilade_host::parse;
 
 use crate::commands::show;
 use crate::{AdminArgs, render};
@@ -18,8 +17,8 @@ const SECONDS_MAX: u64 = 253_402_300_799;
 /// Flags of `events`.
 #[derive(Debug, Clone, Args)]
 pub struct EventsArgs {
-    /// Lists only the events of this last period, such as `12h`.
-    #[arg(long, value_name = "TIME", value_parser = seconds)]
+    /// Lists only the events since this date or time in UTC, or of this last period, such as 12h.
+    #[arg(long, value_name = "TIME", value_parser = parse::past_ms)]
     pub since: Option<u64>,
     /// Lists at most this many events, the newest.
     #[arg(long, value_name = "N", default_value_t = 100)]
@@ -30,8 +29,7 @@ pub struct EventsArgs {
 
 /// Runs `enfilade events`.
 pub(crate) async fn run(args: &EventsArgs) -> Result<()> {
-    let age_ms = args.since.unwrap_or(u64::MAX).saturating_mul(1000);
-    let since_ms = Env::real().clock.wall_ms().saturating_sub(age_ms);
+    let since_ms = args.since.unwrap_or(0);
     let path = format!("events?since_ms={since_ms}&limit={}", args.limit);
     show(&args.admin, &path, |list: &EventList| {
         let row = |event: &Event| {

@@ -9,10 +9,11 @@ pub(crate) mod setup;
 mod tree;
 
 use std::path::PathBuf;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use clap::{Args, Subcommand};
+use enfilade_host::parse;
 use enfilade_nas::control::Command;
 
 use self::tree::PathArgs;
@@ -92,7 +93,7 @@ pub enum NasCommand {
         #[command(flatten)]
         path: PathArgs,
         /// Chooses the newest state up to this time in UTC, or up to so long ago, such as 2h.
-        #[arg(long, value_name = "TIME", value_parser = past_ms)]
+        #[arg(long, value_name = "TIME", value_parser = parse::past_ms)]
         at: u64,
         /// A new name in the same mount [default: PATH].
         #[arg(long, value_name = "PATH")]
@@ -147,15 +148,6 @@ pub struct VolumeArgs {
     force: bool,
     #[command(flatten)]
     admin: AdminArgs,
-}
-
-/// Parses a time in UTC, or a duration before now, into milliseconds of Unix time.
-fn past_ms(text: &str) -> Result<u64, &'static str> {
-    let ago = || SystemTime::now().checked_sub(humantime::parse_duration(text).ok()?);
-    let time = humantime::parse_rfc3339_weak(text).ok().or_else(ago);
-    let since = time.and_then(|time| time.duration_since(UNIX_EPOCH).ok());
-    let hint = "expected a time in UTC, such as 2026-01-31T14:05:00Z, or a duration, such as 2h";
-    since.map(|since| since.as_millis() as u64).ok_or(hint)
 }
 
 /// Runs `enfilade nas`.

@@ -1,12 +1,11 @@
 //! Returns a versioned bucket to an earlier time.
 
-use std::time::UNIX_EPOCH;
-
 use enfilade_core::api::key::KEY_LEN_MAX;
 use enfilade_core::api::level::Level;
 use enfilade_core::env::Env;
 use enfilade_gateway::jobs::{JobSpec, submitted_name, unfinished};
 use enfilade_gateway::rollback::obstacle;
+use enfilade_host::parse;
 
 use super::catalog::bucket_id;
 use crate::api::cluster::jobs;
@@ -30,12 +29,7 @@ pub(super) async fn start(
     let documents = cluster.documents().await?;
     let bucket = bucket_id(&view, &name)?;
     let refusal = |cause: &str| format!("cannot roll back bucket {name}: {cause}");
-    let time = humantime::parse_rfc3339_weak(&to).ok();
-    let to_ms = time.and_then(|time| time.duration_since(UNIX_EPOCH).ok());
-    let Some(to_ms) = to_ms.and_then(|time| u64::try_from(time.as_millis()).ok()) else {
-        let cause = "write the time in UTC, such as 2026-01-31T14:05:00Z";
-        return Err(AdminError::bad_request(refusal(cause)));
-    };
+    let to_ms = parse::time_ms(&to).map_err(|cause| AdminError::bad_request(refusal(&cause)))?;
     if prefix.len() > KEY_LEN_MAX {
         let cause = "the prefix is longer than any key";
         return Err(AdminError::bad_request(refusal(cause)));
