@@ -50,7 +50,8 @@ impl ByteSize {
         Self(gib << 30)
     }
 
-    /// Reads bytes per second: a size, optionally followed by `/s`.
+    /// Reads bytes per second: a size, optionally followed by `/s`. The units `bit` and `bps`, as
+    /// in `100Mbit/s`, count bits, which are rounded up to whole bytes.
     ///
     /// # Errors
     /// When the text is not a size.
@@ -59,7 +60,18 @@ impl ByteSize {
             Some((size, time)) if time.trim().eq_ignore_ascii_case("s") => size,
             _ => text,
         };
-        size.parse()
+        let (size, lower) = (size.trim_end(), size.trim_end().to_ascii_lowercase());
+        let bits =
+            (lower.strip_suffix("bit").or(lower.strip_suffix("bits"))).or(size.strip_suffix("bps"));
+        let count = |stem: &str| parse(format!("{stem}B").trim());
+        let bytes = match (bits, size.strip_suffix("Bps")) {
+            (Some(stem), _) => count(stem).map(|bits| bits.div_ceil(8)),
+            (None, Some(stem)) => count(stem),
+            (None, None) => return size.parse(),
+        };
+        bytes
+            .map(Self)
+            .ok_or_else(|| ParseSizeError(text.to_owned()))
     }
 
     /// The number of bytes.
@@ -188,6 +200,27 @@ mod tests {
             "99999999PiB",
         ] {
             assert!(text.parse::<ByteSize>().is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn only_a_unit_that_spells_out_bits_counts_them() {
+        for (text, bytes) in [
+            ("100Mb/s", 100_000_000),
+            ("100MBps", 100_000_000),
+            ("100Mbps", 12_500_000),
+            ("100 mbit/s", 12_500_000),
+            ("8Gibits/s", 1 << 30),
+            ("1bit", 1),
+        ] {
+            assert_eq!(
+                ByteSize::parse_rate(text),
+                Ok(ByteSize::bytes(bytes)),
+                "{text}"
+            );
+        }
+        for text in ["bit", "100MBPS", "100MBbit"] {
+            assert!(ByteSize::parse_rate(text).is_err(), "{text}");
         }
     }
 }

@@ -4,6 +4,7 @@ use std::io::Write as _;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use enfilade_core::env::Env;
+use enfilade_placement::units::{ByteSize, ParseSizeError};
 use enfilade_query::Timestamp;
 
 /// Warns on standard error about a value that is accepted, but may not mean what was intended.
@@ -90,6 +91,24 @@ pub fn restore_time(text: &str) -> Result<SystemTime, String> {
         ));
     }
     Ok(utc)
+}
+
+/// Parses bytes per second. It warns about a unit such as `Mb`, which usually stands for bits.
+pub fn rate(text: &str) -> Result<ByteSize, ParseSizeError> {
+    let rate = ByteSize::parse_rate(text)?;
+    let size = text.split('/').next().unwrap_or_default().trim();
+    if let Some(stem) = size.strip_suffix('b') {
+        warn(&format!(
+            "'{size}' is read as bytes, not bits; write {stem}B/s for bytes or {stem}bit/s for bits"
+        ));
+    }
+    Ok(rate)
+}
+
+/// Whether the text is one of the words that remove a limit.
+pub fn is_unlimited(text: &str) -> bool {
+    let mut words = ["unlimited", "none", "off"].into_iter();
+    words.any(|word| text.trim().eq_ignore_ascii_case(word))
 }
 
 /// Parses a percentage into parts per million.

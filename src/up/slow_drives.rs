@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use enfilade_core::env::Env;
+use enfilade_host::parse;
 use enfilade_placement::units::ByteSize;
 use enfilade_placement::{DriveId, EnclosureId};
 use enfilade_storage_node::api::append::{AppendAck, AppendRequest};
@@ -25,9 +26,7 @@ const RATE_MIN: ByteSize = ByteSize::mib(1);
 
 /// Parses the value of `--drive-write-rate`.
 pub(crate) fn parse_rate(text: &str) -> Result<ByteSize, String> {
-    let rate = text
-        .parse::<ByteSize>()
-        .map_err(|error| error.to_string())?;
+    let rate = parse::rate(text).map_err(|error| error.to_string())?;
     match rate >= RATE_MIN {
         true => Ok(rate),
         false => Err(format!("the rate must be at least {RATE_MIN} per second")),

@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import subprocess
 import threading
 from http.server import BaseHTTPRequestHandler, HTTPServer
@@ -57,3 +58,25 @@ def test_events_begin_at_a_date_a_time_or_a_duration(own):
     for since, are_any in [("2020-01-02", True), ("1H", True), ("2999-01-02 03:04+01:00", False)]:
         listed = json.loads(own.admin("events", "--since", since, "--json"))
         assert bool(listed["events"]) == are_any, since
+
+
+@pytest.mark.parametrize(
+    ("line", "field"),
+    [
+        ("tier update COLD --bandwidth", "bandwidth"),
+        ("qos set --bucket media --bandwidth", "bandwidth"),
+        ("settings set --repair-rate", "repair_rate"),
+    ],
+)
+def test_a_rate_that_looks_like_bits_gets_a_warning(own, line, field):
+    for typed, rate in [("100Mb/s", 10**8), ("100MB/s", 10**8), ("100Mbit/s", 10**8 // 8)]:
+        done = command(own.url("admin"), *line.split(), typed, "--json")
+        assert re.search(rf'"{field}": {rate}\b', done.stdout), done
+        assert ("not bits" in done.stderr) == (typed == "100Mb/s"), done
+
+
+@pytest.mark.parametrize("word", ["Unlimited", "NONE", "off"])
+def test_the_same_words_remove_every_limit(own, word):
+    own.admin("quota", "set", "--bucket", "media", "--bytes", "1G", "--objects", word)
+    own.admin("qos", "set", "--bucket", "media", "--requests", "1000", "--bandwidth", word)
+    own.admin("tier", "update", "COLD", "--bandwidth", word)

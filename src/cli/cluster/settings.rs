@@ -7,7 +7,7 @@ use clap::{Args, Subcommand};
 use enfilade_admin::model::Tuning;
 use enfilade_admin::model::inline::InlineDays;
 use enfilade_gateway::jobs::REAL_DAY;
-use enfilade_host::parse::{millionths, seconds};
+use enfilade_host::parse::{self, millionths, seconds};
 use enfilade_host::plural::{counted, in_words};
 use enfilade_placement::units::ByteSize;
 
@@ -36,13 +36,13 @@ pub struct SettingsSetArgs {
     #[arg(long, value_name = "PERCENT", value_parser = millionths)]
     pub(crate) enclosure_losses: Option<u32>,
     /// Assumed repair rate per drive until one is measured, in bytes per second.
-    #[arg(long, value_name = "SIZE", value_parser = ByteSize::parse_rate)]
+    #[arg(long, value_name = "SIZE", value_parser = parse::rate)]
     pub(crate) repair_rate: Option<ByteSize>,
     /// Minimum move rate per target drive, even when it is busy, in bytes per second.
-    #[arg(long, value_name = "SIZE", value_parser = ByteSize::parse_rate)]
+    #[arg(long, value_name = "SIZE", value_parser = parse::rate)]
     pub(crate) pace_floor: Option<ByteSize>,
     /// Maximum move rate per target drive, even when it is idle, in bytes per second.
-    #[arg(long, value_name = "SIZE", value_parser = ByteSize::parse_rate)]
+    #[arg(long, value_name = "SIZE", value_parser = parse::rate)]
     pub(crate) pace_ceiling: Option<ByteSize>,
     /// Length of a day in lifecycle and tiering rules, for tests; 1d restores it. A shorter day
     /// deletes data early in every bucket with expiration rules. Object lock is not affected.

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use anyhow::{Context as _, Result, bail};
 use clap::Args;
 use enfilade_admin::model::remotes::{RemoteOptions, RemoteSettings};
+use enfilade_host::parse;
 use enfilade_placement::units::ByteSize;
 use enfilade_remote::{Credentials, Location};
 
@@ -44,7 +45,7 @@ pub(crate) struct AccessArgs {
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true)]
     #[arg(default_missing_value = "true")]
     pub(crate) virtual_hosted: Option<bool>,
-    /// Bytes per second that the cluster may send, and receive, such as 100MB; 0 for no limit.
+    /// Bytes per second that the cluster may send, and receive, such as 100MB, or `unlimited`.
     #[arg(long, value_name = "RATE", value_parser = rate)]
     pub(crate) bandwidth: Option<u64>,
 }
@@ -113,8 +114,11 @@ impl AccessArgs {
 }
 
 fn rate(text: &str) -> Result<u64, String> {
-    let size = text.strip_suffix("/s").unwrap_or(text).parse::<ByteSize>();
-    size.map(ByteSize::get).map_err(|error| error.to_string())
+    if parse::is_unlimited(text) {
+        return Ok(0);
+    }
+    let rate = parse::rate(text).map(ByteSize::get);
+    rate.map_err(|error| error.to_string())
 }
 
 /// Parses a URL. A folder below the current one may be written as `./PATH`.

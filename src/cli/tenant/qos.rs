@@ -5,14 +5,12 @@ use clap::{Args, Subcommand};
 use enfilade_admin::model::qos::{
     BuiltInName, PolicyChange, PolicyValues, TenantName, TenantPolicies, TenantPolicy,
 };
+use enfilade_host::parse;
 use enfilade_placement::units::ByteSize;
 
 use crate::AdminArgs;
 use crate::commands::{client, print, show};
 use crate::render::{printable, table};
-
-/// The values of a flag that remove a limit or a share.
-const NONE: [&str; 2] = ["none", "unlimited"];
 
 /// Subcommands of `qos`.
 #[derive(Debug, Subcommand)]
@@ -76,12 +74,15 @@ pub struct QosSetArgs {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Setting(Option<u64>);
 
-fn setting(text: &str, parse: impl FnOnce() -> Result<u64, String>) -> Result<Setting, String> {
-    (!NONE.contains(&text)).then(parse).transpose().map(Setting)
+fn setting(text: &str, number: impl FnOnce() -> Result<u64, String>) -> Result<Setting, String> {
+    (!parse::is_unlimited(text))
+        .then(number)
+        .transpose()
+        .map(Setting)
 }
 
 fn bandwidth(text: &str) -> Result<Setting, String> {
-    let rate = || ByteSize::parse_rate(text).map_err(|error| error.to_string());
+    let rate = || parse::rate(text).map_err(|error| error.to_string());
     setting(text, || rate().map(ByteSize::get))
 }
 

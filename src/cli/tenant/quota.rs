@@ -4,6 +4,7 @@ use anyhow::Result;
 use clap::{ArgGroup, Args, Subcommand};
 use enfilade_admin::model::quotas::{Limit, Quota, SetQuota};
 use enfilade_admin::model::subject::SubjectName;
+use enfilade_host::parse;
 use enfilade_placement::units::ByteSize;
 
 use super::subject::SubjectArgs;
@@ -118,13 +119,13 @@ fn object_limit(text: &str) -> Result<Limit, String> {
     })
 }
 
-fn limit(text: &str, parse: impl Fn(&str) -> Result<u64, String>) -> Result<Limit, String> {
+fn limit(text: &str, number: impl Fn(&str) -> Result<u64, String>) -> Result<Limit, String> {
     match text {
-        UNLIMITED | "none" => Ok(Limit(None)),
+        _ if parse::is_unlimited(text) => Ok(Limit(None)),
         _ if text.starts_with('-') => Err(format!(
             "a limit cannot be negative; write `{UNLIMITED}` to remove it"
         )),
-        _ => parse(text).map(|limit| Limit(Some(limit))),
+        _ => number(text).map(|limit| Limit(Some(limit))),
     }
 }
 
