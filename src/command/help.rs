@@ -48,7 +48,7 @@ pub(super) const GROUPS: [(&str, &[&str]); 8] = [
 /// The command line, with its commands in the order and under the headings of [`GROUPS`].
 pub(crate) fn command() -> Command {
     let names = || GROUPS.iter().flat_map(|(_, names)| *names);
-    let command = Cli::command().mut_subcommands(|one| {
+    let command = ignoring_case(Cli::command()).mut_subcommands(|one| {
         let position = names().position(|name| *name == one.get_name());
         one.display_order(position.unwrap_or(usize::MAX))
     });
@@ -69,6 +69,19 @@ pub(crate) fn command() -> Command {
         "\n{header}Options:{header:#}\n{{options}}\n\n`enfilade help COMMAND` describes a command."
     );
     command.help_template(text)
+}
+
+/// Lets every argument that has a list of values take them in any letter case.
+fn ignoring_case(command: Command) -> Command {
+    let command = command.mut_args(|arg| match has_choices(&arg) {
+        true => arg.ignore_case(true),
+        false => arg,
+    });
+    command.mut_subcommands(ignoring_case)
+}
+
+fn has_choices(arg: &clap::Arg) -> bool {
+    arg.get_action().takes_values() && !arg.get_possible_values().is_empty()
 }
 
 #[cfg(test)]
@@ -106,5 +119,23 @@ mod tests {
             "{text}"
         );
         assert!(!text.contains("Run a cluster"), "{text}");
+    }
+
+    #[test]
+    fn every_listed_value_is_accepted_in_upper_case() {
+        let mut unvisited = vec![command()];
+        while let Some(one) = unvisited.pop() {
+            unvisited.extend(one.get_subcommands().cloned());
+            for arg in one.get_arguments().filter(|arg| has_choices(arg)) {
+                let alone = clap::Arg::new("value")
+                    .value_parser(arg.get_value_parser().clone())
+                    .ignore_case(arg.is_ignore_case_set());
+                for value in arg.get_possible_values() {
+                    let line = ["test".to_owned(), value.get_name().to_uppercase()];
+                    let parsed = Command::new("test").arg(&alone).try_get_matches_from(line);
+                    assert!(parsed.is_ok(), "{} {}", one.get_name(), arg.get_id());
+                }
+            }
+        }
     }
 }

@@ -80,3 +80,9 @@ def test_the_same_words_remove_every_limit(own, word):
     own.admin("quota", "set", "--bucket", "media", "--bytes", "1G", "--objects", word)
     own.admin("qos", "set", "--bucket", "media", "--requests", "1000", "--bandwidth", word)
     own.admin("tier", "update", "COLD", "--bandwidth", word)
+
+
+def test_keywords_keep_their_meaning_in_upper_case(own):
+    assert json.loads(own.admin("tier", "allow", "COLD", "--locked=ON", "--json"))["locked"]
+    settings = own.admin("settings", "set", "--inline-days", "OFF", "--json")
+    assert json.loads(settings)["inline_days"] == "off"

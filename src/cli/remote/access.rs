@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, Result, bail};
 use clap::Args;
+use clap::builder::BoolishValueParser;
 use enfilade_admin::model::remotes::{RemoteOptions, RemoteSettings};
 use enfilade_host::parse;
 use enfilade_placement::units::ByteSize;
@@ -43,7 +44,7 @@ pub(crate) struct AccessArgs {
     pub(crate) proxy: Option<String>,
     /// Puts the bucket's name in the host name of --endpoint, instead of in the path.
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true)]
-    #[arg(default_missing_value = "true")]
+    #[arg(default_missing_value = "true", value_parser = BoolishValueParser::new())]
     pub(crate) virtual_hosted: Option<bool>,
     /// Bytes per second that the cluster may send, and receive, such as 100MB, or `unlimited`.
     #[arg(long, value_name = "RATE", value_parser = rate)]

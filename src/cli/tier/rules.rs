@@ -3,6 +3,7 @@
 use std::fmt::Write as _;
 
 use anyhow::{Result, bail};
+use clap::builder::BoolishValueParser;
 use clap::{Args, Subcommand};
 use enfilade_admin::model::tiering::{
     Change, ChangeRules, Prefix, Rule, Rules, RulesChanged, SetAllowance, SetWatermarks, Watermarks,
@@ -55,12 +56,12 @@ pub struct AllowArgs {
     /// Versions under retention or a legal hold may migrate, although whoever can write to the
     /// tier can then destroy them. `--locked=false` withdraws that.
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true)]
-    #[arg(default_missing_value = "true")]
+    #[arg(default_missing_value = "true", value_parser = BoolishValueParser::new())]
     locked: Option<bool>,
     /// Versions may migrate, although the tier announces that it will delete their copies.
     /// `--expiry=false` withdraws that.
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true)]
-    #[arg(default_missing_value = "true")]
+    #[arg(default_missing_value = "true", value_parser = BoolishValueParser::new())]
     expiry: Option<bool>,
     #[command(flatten)]
     admin: AdminArgs,

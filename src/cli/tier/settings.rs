@@ -50,13 +50,16 @@ impl TierArgs {
         options.minimum_days = self.minimum_days;
         options.restore_speed = self.restore_speed;
         options.restore_days = self.restore_days;
-        options.read_back = self.verify.as_ref().map(|method| method == "read-back");
+        options.read_back = self
+            .verify
+            .as_ref()
+            .map(|method| method.eq_ignore_ascii_case("read-back"));
         options.prices = self.price.iter().cloned().collect();
     }
 }
 
 fn speed(name: String) -> RestoreSpeed {
-    serde_json::from_value(name.into()).unwrap_or_default()
+    serde_json::from_value(name.to_ascii_lowercase().into()).unwrap_or_default()
 }
 
 fn price(text: &str) -> Result<(String, String), String> {
@@ -64,4 +67,21 @@ fn price(text: &str) -> Result<(String, String), String> {
         .split_once('=')
         .ok_or("expected a price such as write=0.005")?;
     Ok((kind.trim().to_owned(), amount.trim().to_owned()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn keywords_keep_their_meaning_in_upper_case() {
+        assert_eq!(speed("BULK".to_owned()), RestoreSpeed::Bulk);
+        let args = TierArgs {
+            verify: Some("READ-BACK".to_owned()),
+            ..TierArgs::default()
+        };
+        let mut settings = RemoteSettings::default();
+        args.apply(&mut settings);
+        assert_eq!(settings.options.read_back, Some(true));
+    }
 }

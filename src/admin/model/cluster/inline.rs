@@ -32,12 +32,11 @@ impl InlineDays {
 
     /// Parses the value of a flag.
     pub fn parse(text: &str) -> Result<Self, String> {
-        match text {
-            "off" => Ok(Self::Off),
-            _ => parse::days(text).map(Self::After).map_err(|_| {
-                format!("write a whole number of days from 0 to {COLD_DAYS_MAX}, or off")
-            }),
+        if text.eq_ignore_ascii_case("off") {
+            return Ok(Self::Off);
         }
+        let days = parse::days(text).map(Self::After);
+        days.map_err(|_| format!("write a whole number of days from 0 to {COLD_DAYS_MAX}, or off"))
     }
 
     /// The number of days, or `None` for [`Self::Off`].
