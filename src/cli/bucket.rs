@@ -13,6 +13,7 @@ use std::fmt::Write as _;
 use anyhow::Result;
 use clap::{Args, Subcommand};
 use enfilade_admin::model::extents::{BlobPlace, ExtentsRequest, Page};
+use enfilade_host::parse;
 
 use super::AdminArgs;
 use super::commands::{client, say};
@@ -38,6 +39,7 @@ pub enum BucketCommand {
 #[derive(Debug, Clone, Args)]
 pub struct BucketExtentsArgs {
     /// Bucket name [default: all buckets].
+    #[arg(value_parser = parse::bucket)]
     pub name: Option<String>,
     #[command(flatten)]
     pub admin: AdminArgs,

@@ -1,5 +1,6 @@
 //! The parsers that all flags and configuration files share.
 
+use std::convert::Infallible;
 use std::io::Write as _;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -111,6 +112,35 @@ pub fn is_unlimited(text: &str) -> bool {
     words.any(|word| text.trim().eq_ignore_ascii_case(word))
 }
 
+/// Splits `BUCKET[/PREFIX]`, which may begin with `s3://`.
+pub fn bucket_and_key(text: &str) -> Result<(&str, &str), String> {
+    let path = text.strip_prefix("s3://").unwrap_or(text);
+    match path.split_once('/').unwrap_or((path, "")) {
+        ("", _) => Err(format!("{text:?} names no bucket; use BUCKET[/PREFIX]")),
+        parts => Ok(parts),
+    }
+}
+
+/// Parses the name of a bucket, which may be written as `s3://NAME/`. Any other text is left to
+/// the command, which knows whether the bucket must exist.
+pub fn bucket(text: &str) -> Result<String, Infallible> {
+    match bucket_and_key(text) {
+        Ok((bucket, "")) => Ok(bucket.to_owned()),
+        _ => Ok(text.to_owned()),
+    }
+}
+
+/// Parses a prefix of keys. It warns about a star, which is legal in keys, but is no wildcard.
+pub fn prefix(text: &str) -> Result<String, Infallible> {
+    if text.contains('*') {
+        warn(&format!(
+            "* is not a wildcard: the prefix {text:?} covers only keys that begin with exactly \
+             that text"
+        ));
+    }
+    Ok(text.to_owned())
+}
+
 /// Parses a percentage into parts per million.
 pub fn millionths(text: &str) -> Result<u32, String> {
     let percent: f64 = text
@@ -185,5 +215,15 @@ mod tests {
         for wrong in ["", "yesterday", "2026-02-30", "01/02/2026", "1969-12-31"] {
             assert!(past_ms(wrong).unwrap_err().contains("UTC"), "{wrong}");
         }
+    }
+
+    #[test]
+    fn a_bucket_may_be_written_as_a_url() {
+        for text in ["media", "media/", "s3://media", "s3://media/"] {
+            assert_eq!(bucket(text), Ok("media".to_owned()));
+        }
+        assert_eq!(bucket("media/raw"), Ok("media/raw".to_owned()));
+        assert_eq!(bucket_and_key("s3://media/a/*"), Ok(("media", "a/*")));
+        assert!(bucket_and_key("s3:///a").is_err() && bucket_and_key("").is_err());
     }
 }

@@ -86,3 +86,34 @@ def test_keywords_keep_their_meaning_in_upper_case(own):
     assert json.loads(own.admin("tier", "allow", "COLD", "--locked=ON", "--json"))["locked"]
     settings = own.admin("settings", "set", "--inline-days", "OFF", "--json")
     assert json.loads(settings)["inline_days"] == "off"
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "tier pin media/{}",
+        "tier rule set s3://media/{} --after 30d --dry-run",
+        "tier migrate media/{} --dry-run",
+        "replication set media/{} --to absent",
+        "search media/{}",
+        "search media --prefix {}",
+        "bucket rollback media --to 2026-01-31 --prefix {} --dry-run",
+    ],
+)
+def test_a_star_in_a_prefix_gets_a_warning(own, line):
+    for prefix in ["other/*", "*.mov", "other/"]:
+        done = command(own.url("admin"), *line.format(prefix).split())
+        assert ("warning: * is not a wildcard" in done.stderr) == ("*" in prefix), done
+
+
+@pytest.mark.parametrize(
+    "line",
+    ["search", "bucket show", "bucket du", "bucket extents", "tier rule list", "top --bucket"],
+)
+def test_a_bucket_may_be_written_as_a_url(own, line):
+    own.admin(*line.split(), "s3://media/")
+
+
+def test_a_search_stays_below_the_prefix_of_its_url(own):
+    assert "current/a" in own.admin("search", "s3://media/current/")
+    assert own.admin("search", "s3://media/other/") == ""

@@ -5,6 +5,7 @@ use clap::Args;
 use enfilade_admin::client::AdminClient;
 use enfilade_admin::model::BucketUsage;
 use enfilade_admin::model::survey::{Breakdown, Sizes, SurveyPage};
+use enfilade_host::parse;
 use enfilade_placement::units::ByteSize;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Serialize;
@@ -16,6 +17,7 @@ use crate::{AdminArgs, render};
 #[derive(Debug, Clone, Args)]
 pub struct DuArgs {
     /// Bucket name [default: all buckets].
+    #[arg(value_parser = parse::bucket)]
     pub name: Option<String>,
     /// Shows only the counters, without a scan of the records.
     #[arg(long)]

@@ -3,10 +3,11 @@
 use anyhow::Result;
 use clap::{Args, Subcommand};
 use enfilade_admin::model::tiering::{FindObject, ObjectCopies, Prefix, Rule};
+use enfilade_host::parse;
 use enfilade_placement::units::ByteSize;
 
 use crate::commands::{client, print};
-use crate::tier::rules::{describe, path, prefix};
+use crate::tier::rules::{describe, path};
 use crate::{AdminArgs, render};
 
 /// Subcommands of `object`.
@@ -20,13 +21,21 @@ pub enum ObjectCommand {
 #[derive(Debug, Clone, Args)]
 pub struct WhereArgs {
     /// The object.
-    #[arg(value_name = "BUCKET/KEY", value_parser = prefix)]
+    #[arg(value_name = "BUCKET/KEY", value_parser = bucket_and_key)]
     object: Prefix,
     /// Version of the object [default: the current one].
     #[arg(long, value_name = "ID")]
     version_id: Option<String>,
     #[command(flatten)]
     admin: AdminArgs,
+}
+
+fn bucket_and_key(text: &str) -> Result<Prefix, String> {
+    let (bucket, key) = parse::bucket_and_key(text)?;
+    Ok(Prefix {
+        bucket: bucket.to_owned(),
+        prefix: key.to_owned(),
+    })
 }
 
 /// Runs `enfilade object`.

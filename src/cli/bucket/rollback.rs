@@ -3,6 +3,7 @@
 use anyhow::Result;
 use clap::Args;
 use enfilade_admin::model::bucket_settings::RollbackRequest;
+use enfilade_host::parse;
 
 use crate::AdminArgs;
 use crate::cluster::job;
@@ -12,12 +13,13 @@ use crate::commands::client;
 #[derive(Debug, Clone, Args)]
 pub struct RollbackArgs {
     /// Bucket name.
+    #[arg(value_parser = parse::bucket)]
     name: String,
     /// UTC time to return to, such as 2026-01-31T14:05:00Z.
     #[arg(long, value_name = "TIME")]
     to: String,
     /// Rolls back only the keys with this prefix.
-    #[arg(long)]
+    #[arg(long, value_parser = parse::prefix)]
     prefix: Option<String>,
     /// Only counts the keys that would change, and the bytes that their copies would need.
     #[arg(long)]

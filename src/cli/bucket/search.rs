@@ -4,8 +4,10 @@ use std::fmt::Write as _;
 
 use anyhow::Result;
 use clap::Args;
+use enfilade_admin::model::tiering::Prefix;
 use enfilade_core::api::query::PAGE_MAX;
 use enfilade_gateway::search::SearchRequest;
+use enfilade_host::parse;
 use enfilade_placement::units::ByteSize;
 use serde::Deserialize;
 use serde_json::Value;
@@ -13,17 +15,19 @@ use serde_json::Value;
 use crate::AdminArgs;
 use crate::commands::{client, say_if_open, warn};
 use crate::render::{printable, printable_json};
+use crate::tier::rules;
 
 /// Flags of `search`.
 #[derive(Debug, Clone, Args)]
 pub struct SearchArgs {
-    /// The bucket.
-    bucket: String,
+    /// The bucket, and optionally the prefix of the keys.
+    #[arg(value_name = "BUCKET[/PREFIX]", value_parser = rules::prefix)]
+    scope: Prefix,
     /// The condition, such as "tags.show = 'north' AND video.height >= 2160" [default: all
     /// objects].
     expression: Option<String>,
     /// Searches only the keys that begin with this.
-    #[arg(long, default_value = "", hide_default_value = true)]
+    #[arg(long, default_value = "", hide_default_value = true, value_parser = parse::prefix)]
     prefix: String,
     /// Stops after this many objects.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
@@ -45,9 +49,9 @@ struct Page {
 pub(crate) async fn run(args: &SearchArgs) -> Result<()> {
     let client = client(&args.admin)?;
     let mut request = SearchRequest {
-        bucket: args.bucket.clone(),
+        bucket: args.scope.bucket.clone(),
         expression: args.expression.clone().unwrap_or_default(),
-        prefix: args.prefix.clone(),
+        prefix: format!("{}{}", args.scope.prefix, args.prefix),
         ..SearchRequest::default()
     };
     let mut left = args.limit.unwrap_or(u64::MAX);

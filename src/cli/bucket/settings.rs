@@ -3,12 +3,13 @@
 use std::fmt::Write as _;
 
 use anyhow::{Result, bail};
-use clap::builder::NonEmptyStringValueParser;
+use clap::builder::{NonEmptyStringValueParser, TypedValueParser as _};
 use clap::{ArgGroup, Args, ValueEnum};
 use enfilade_admin::model::bucket_settings::{
     BucketCompression, BucketSettings, Estimate, EstimateRequest, Etag, SetBucket,
 };
 use enfilade_admin::model::jobs::Job;
+use enfilade_host::parse;
 use enfilade_host::plural::counted;
 use enfilade_placement::units::ByteSize;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
@@ -22,7 +23,7 @@ use crate::{AdminArgs, commands};
 #[derive(Debug, Clone, Args)]
 pub struct ShowArgs {
     /// Bucket name.
-    #[arg(value_parser = NonEmptyStringValueParser::new())]
+    #[arg(value_parser = NonEmptyStringValueParser::new().try_map(|it| parse::bucket(&it)))]
     name: String,
     #[command(flatten)]
     admin: AdminArgs,
@@ -38,7 +39,7 @@ pub struct ShowArgs {
 ))]
 pub struct SetArgs {
     /// Bucket name.
-    #[arg(value_parser = NonEmptyStringValueParser::new())]
+    #[arg(value_parser = NonEmptyStringValueParser::new().try_map(|it| parse::bucket(&it)))]
     name: String,
     /// ETag algorithm for new objects.
     ///

@@ -41,6 +41,7 @@ pub struct TopArgs {
     window: u64,
     /// Counts only the requests to this bucket.
     #[arg(long, value_name = "BUCKET")]
+    #[arg(value_parser = parse::bucket)]
     bucket: Option<String>,
     /// Number of folder levels in a prefix: 1 or 2.
     #[arg(long, value_name = "N", default_value_t = 2)]

@@ -2,6 +2,7 @@
 
 use clap::Args;
 use enfilade_admin::model::inline::InlineMoveRequest;
+use enfilade_host::parse;
 
 use crate::cluster::job;
 use crate::commands::client;
@@ -11,6 +12,7 @@ use crate::{AdminArgs, Running};
 #[derive(Debug, Clone, Args)]
 pub struct MoveInlineArgs {
     /// Moves only the objects of this bucket [default: all buckets].
+    #[arg(value_parser = parse::bucket)]
     bucket: Option<String>,
     /// Minimum age in days; 0 selects every age [default: the cluster setting, or 30 if it is off].
     #[arg(long, value_name = "DAYS")]

@@ -80,6 +80,9 @@ impl AccessArgs {
                  {SECRET_KEY}, or choose --ambient-credentials or --anonymous"
             );
         }
+        if !is_open {
+            parse::prefix(url)?;
+        }
         Ok(RemoteSettings {
             name: Some(name.to_owned()),
             url: Some(location.to_string()),

@@ -9,11 +9,14 @@ use enfilade_admin::model::jobs::Job;
 use enfilade_admin::model::replication::{
     BackfillRequest, Destination, ReplicationRule, ReplicationStatus, SetReplication,
 };
+use enfilade_admin::model::tiering::Prefix;
 use enfilade_gateway::jobs::JobState;
+use enfilade_host::parse;
 use enfilade_placement::units::ByteSize;
 
 use crate::cluster::job;
 use crate::commands::{client, print, show};
+use crate::tier::rules;
 use crate::{AdminArgs, render};
 
 /// Subcommands of `replication`.
@@ -33,8 +36,8 @@ pub enum ReplicationCommand {
 #[derive(Debug, Args)]
 pub struct SetArgs {
     /// The objects to replicate.
-    #[arg(value_name = "BUCKET[/PREFIX]")]
-    source: String,
+    #[arg(value_name = "BUCKET[/PREFIX]", value_parser = rules::prefix)]
+    source: Prefix,
     /// Destinations, as registered with `enfilade remote add`.
     #[arg(long, value_name = "REMOTE", required = true, value_delimiter = ',')]
     to: Vec<String>,
@@ -55,6 +58,7 @@ pub struct SetArgs {
 #[derive(Debug, Args)]
 pub struct RemoveArgs {
     /// Bucket name.
+    #[arg(value_parser = parse::bucket)]
     bucket: String,
     #[command(flatten)]
     admin: AdminArgs,
@@ -64,6 +68,7 @@ pub struct RemoveArgs {
 #[derive(Debug, Args)]
 pub struct StatusArgs {
     /// Bucket name [default: all buckets].
+    #[arg(value_parser = parse::bucket)]
     bucket: Option<String>,
     #[command(flatten)]
     admin: AdminArgs,
@@ -73,6 +78,7 @@ pub struct StatusArgs {
 #[derive(Debug, Args)]
 pub struct BackfillArgs {
     /// Bucket name.
+    #[arg(value_parser = parse::bucket)]
     bucket: String,
     /// Also look for replicated versions at the destinations, and send those that are missing,
     /// even back to the bucket that they came from.
@@ -92,10 +98,10 @@ pub struct BackfillArgs {
 pub(crate) async fn run(command: ReplicationCommand) -> Result<()> {
     match command {
         ReplicationCommand::Set(args) => {
-            let (bucket, prefix) = args.source.split_once('/').unwrap_or((&args.source, ""));
+            let Prefix { bucket, prefix } = args.source;
             let request = SetReplication {
                 remotes: args.to,
-                prefix: prefix.to_owned(),
+                prefix,
                 delete_markers: args.delete_markers,
                 permanent_deletes: args.permanent_deletes,
                 replace: args.replace,
@@ -104,7 +110,7 @@ pub(crate) async fn run(command: ReplicationCommand) -> Result<()> {
                 "\nNew objects are replicated. For existing ones, run `enfilade replication \
                  backfill {bucket}`.\n"
             );
-            set(&args.admin, bucket, &request, &hint).await
+            set(&args.admin, &bucket, &request, &hint).await
         }
         ReplicationCommand::Remove(args) => {
             let request = SetReplication {

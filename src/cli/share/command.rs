@@ -9,6 +9,7 @@ use enfilade_admin::client::AdminClient;
 use enfilade_admin::model::BucketAccess;
 use enfilade_core::env::Env;
 use enfilade_host::files::{self, Secrecy};
+use enfilade_host::parse;
 use enfilade_host::shell::quote;
 use http::Uri;
 use serde_json::json;
@@ -323,7 +324,8 @@ fn plain_name(text: &str, punctuation: &str) -> Option<String> {
 }
 
 pub(crate) fn bucket_name(text: &str) -> Result<String, &'static str> {
-    plain_name(text, ".-").ok_or("expected the name of a bucket, without a prefix")
+    let Ok(name) = parse::bucket(text);
+    plain_name(&name, ".-").ok_or("expected the name of a bucket, without a prefix")
 }
 
 fn login_name(text: &str) -> Result<String, &'static str> {

@@ -31,6 +31,7 @@ pub enum QosCommand {
 struct TenantFlags {
     /// All requests on this bucket.
     #[arg(long, value_name = "NAME")]
+    #[arg(value_parser = parse::bucket)]
     bucket: Option<String>,
     /// All requests of this user.
     #[arg(long, value_name = "NAME")]

@@ -54,6 +54,7 @@ pub struct QuotaSetArgs {
 pub struct QuotaListArgs {
     /// Only the quota of this bucket.
     #[arg(long, value_name = "NAME", conflicts_with = "user")]
+    #[arg(value_parser = parse::bucket)]
     pub bucket: Option<String>,
     /// Only the quota of this user.
     #[arg(long, value_name = "NAME")]

@@ -3,6 +3,7 @@
 use anyhow::{Result, anyhow};
 use clap::Args;
 use enfilade_admin::model::subject::SubjectName;
+use enfilade_host::parse;
 
 /// `--bucket` or `--user`.
 #[derive(Debug, Clone, Args)]
@@ -10,6 +11,7 @@ use enfilade_admin::model::subject::SubjectName;
 pub(crate) struct SubjectArgs {
     /// Bucket name.
     #[arg(long, value_name = "NAME")]
+    #[arg(value_parser = parse::bucket)]
     pub(crate) bucket: Option<String>,
     /// User name, or `root`.
     #[arg(long, value_name = "NAME")]

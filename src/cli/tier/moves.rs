@@ -1,10 +1,12 @@
 //! `enfilade tier premigrate`, `migrate` and `recall`.
 
-use anyhow::{Result, bail};
+use anyhow::{Error, Result};
 use clap::Args;
 use enfilade_admin::model::tier_moves::TierMoveRequest;
+use enfilade_admin::model::tiering::Prefix;
 use enfilade_gateway::jobs::MoveAction;
 
+use super::rules;
 use crate::AdminArgs;
 use crate::cluster::job;
 use crate::commands::client;
@@ -73,15 +75,11 @@ pub(super) async fn recall(args: RecallArgs) -> Result<()> {
 
 impl Selection {
     fn request(&self, action: MoveAction, tier: Option<String>) -> Result<TierMoveRequest> {
-        let objects = self.objects.strip_prefix("s3://").unwrap_or(&self.objects);
-        let (bucket, prefix) = objects.split_once('/').unwrap_or((objects, ""));
-        if bucket.is_empty() {
-            bail!("{:?} names no bucket; use BUCKET[/PREFIX]", self.objects);
-        }
+        let Prefix { bucket, prefix } = rules::prefix(&self.objects).map_err(Error::msg)?;
         Ok(TierMoveRequest {
             action,
-            bucket: bucket.to_owned(),
-            prefix: prefix.to_owned(),
+            bucket,
+            prefix,
             expression: self.expression.clone(),
             tier,
             drop_remote: false,

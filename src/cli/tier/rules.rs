@@ -117,6 +117,7 @@ pub struct SetArgs {
 #[derive(Debug, Clone, Args)]
 pub struct ListArgs {
     /// Bucket name [default: all buckets].
+    #[arg(value_parser = parse::bucket)]
     bucket: Option<String>,
     #[command(flatten)]
     admin: AdminArgs,
@@ -308,14 +309,10 @@ pub(crate) fn path(bucket: &str, key: &str) -> String {
 
 /// Parses `BUCKET[/PREFIX]`.
 pub(crate) fn prefix(text: &str) -> Result<Prefix, String> {
-    let path = text.strip_prefix("s3://").unwrap_or(text);
-    match path.split_once('/').unwrap_or((path, "")) {
-        ("", _) => Err("the bucket name is missing".to_owned()),
-        (bucket, prefix) => Ok(Prefix {
-            bucket: bucket.to_owned(),
-            prefix: prefix.to_owned(),
-        }),
-    }
+    let (bucket, prefix) = parse::bucket_and_key(text)?;
+    let Ok(prefix) = parse::prefix(prefix);
+    let bucket = bucket.to_owned();
+    Ok(Prefix { bucket, prefix })
 }
 
 /// Parses a duration that may be zero.
