@@ -13,6 +13,7 @@ use enfilade_host::files::{self, Secrecy};
 use enfilade_host::hardware::Sysfs;
 use enfilade_host::layout::{DATA_DEFAULT, Layout};
 use enfilade_host::lock;
+use enfilade_host::parse;
 use enfilade_host::settings::{DrivesConfig, NodeConfig};
 use enfilade_placement::DriveId;
 use enfilade_storage_node::drive::file::FileDrive;
@@ -172,6 +173,7 @@ impl LocalNode {
         let serial = |folder| Sysfs::default().describe(mounts.at(folder)?.device)?.serial;
         let found = self.drives.drives.iter().filter(|drive| {
             name.parse().is_ok_and(|id: DriveId| id == drive.uuid)
+                || parse::abbreviates(name, &drive.uuid.to_string())
                 || drive.folder == path
                 || serial(&drive.folder).is_some_and(|it| it.eq_ignore_ascii_case(name))
         });

@@ -141,6 +141,13 @@ pub fn prefix(text: &str) -> Result<String, Infallible> {
     Ok(text.to_owned())
 }
 
+/// Whether the text is the beginning of a UUID, with at least the eight digits that the console
+/// shows.
+pub fn abbreviates(text: &str, uuid: &str) -> bool {
+    let digits = |text: &str| text.replace('-', "").to_ascii_lowercase();
+    digits(text).len() >= 8 && digits(uuid).starts_with(&digits(text))
+}
+
 /// Parses a percentage into parts per million.
 pub fn millionths(text: &str) -> Result<u32, String> {
     let percent: f64 = text

@@ -5,6 +5,7 @@ use clap::{ArgGroup, Args, Subcommand};
 use enfilade_admin::model::classes::{LabelledDrives, SetLabel};
 use enfilade_admin::model::service::{BayLed, LocateDrive};
 use enfilade_admin::model::{self, MoveRequest, MoveResponse};
+use enfilade_host::parse;
 use enfilade_host::plural::counted;
 use enfilade_placement::DriveId;
 
@@ -118,7 +119,7 @@ pub fn run(command: DriveCommand) -> Running {
     })
 }
 
-/// Finds a drive by its UUID or its serial number.
+/// Finds a drive by its UUID, the beginning of it, or its serial number.
 ///
 /// # Errors
 /// When no drive has that name, or several do.
@@ -126,7 +127,9 @@ pub fn find<'a>(all: &'a [model::Drive], name: &str) -> Result<&'a model::Drive>
     let id = name.parse::<DriveId>().ok().map(|id| id.to_string());
     let is_named = |drive: &&model::Drive| {
         let serial = drive.hardware.as_ref().and_then(|it| it.serial.as_deref());
-        Some(&drive.id) == id.as_ref() || serial.is_some_and(|it| it.eq_ignore_ascii_case(name))
+        Some(&drive.id) == id.as_ref()
+            || parse::abbreviates(name, &drive.id)
+            || serial.is_some_and(|it| it.eq_ignore_ascii_case(name))
     };
     let mut found: Vec<_> = all.iter().filter(is_named).collect();
     // A device that was erased and added again has been two drives.
@@ -138,7 +141,7 @@ pub fn find<'a>(all: &'a [model::Drive], name: &str) -> Result<&'a model::Drive>
         [drive] => Ok(drive),
         [] => bail!("drive {name} is not part of the cluster; see `enfilade drive list`"),
         _ => bail!(
-            "{} drives have the serial number {name}; name one by its UUID",
+            "{} drives have the serial number or short id {name}; name one by its UUID",
             found.len()
         ),
     }
@@ -247,11 +250,17 @@ mod tests {
             (2, "A1", "gone"),
             (3, "B", "slow"),
             (4, "B", "slow"),
+            (0xabcd_ef12 << 96, "C", "slow"),
         ];
         let all = all.map(drive);
         assert_eq!(find(&all, "a1").unwrap(), &all[1]);
         assert_eq!(find(&all, &all[0].id).unwrap(), &all[0]);
+        for short in ["abcdef12", "ABCDEF12", "abcdef12-0000"] {
+            assert_eq!(find(&all, short).unwrap(), &all[4]);
+        }
         for (name, cause) in [
+            ("abcdef1", "not part of"),
+            ("00000000", "3 drives have"),
             ("B", "2 drives have"),
             ("A", "not part of"),
             ("", "not part of"),
