@@ -117,3 +117,7 @@ def test_a_bucket_may_be_written_as_a_url(own, line):
 def test_a_search_stays_below_the_prefix_of_its_url(own):
     assert "current/a" in own.admin("search", "s3://media/current/")
     assert own.admin("search", "s3://media/other/") == ""
+
+
+def test_a_search_takes_the_sizes_of_the_command_line(own):
+    assert "current/a" in own.admin("search", "media", "size = 2K AND size < 10G")

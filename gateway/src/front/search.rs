@@ -9,6 +9,7 @@ mod describe;
 mod token;
 mod viewer;
 
+use enfilade_core::api::level::Level;
 use enfilade_placement::BucketId;
 use std::net::IpAddr;
 use std::time::Duration;
@@ -37,6 +38,10 @@ const PAGE_BYTES_MAX: usize = 2 << 20;
 /// The refusal of an expression that an older partition could not parse.
 pub const NEEDS_LEVEL_3: &str = "size units, ILIKE and DATE() need cluster level 3: upgrade every \
     process, then run `enfilade upgrade finish`";
+
+/// Like [`NEEDS_LEVEL_3`], for the next level.
+pub const NEEDS_LEVEL_4: &str = "size units without a B need cluster level 4: write a unit such as \
+    GiB, or upgrade every process and run `enfilade upgrade finish`";
 
 /// A request for one page of a search.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -159,6 +164,9 @@ async fn collect(
     let filter = compile(query.condition.clone()).await?;
     if filter.needs_level_3() && !backend.is_level_3() {
         return Err(errors::invalid_argument(NEEDS_LEVEL_3));
+    }
+    if filter.needs_level_4() && Level::new(backend.view.root().level) < Level::FOURTH {
+        return Err(errors::invalid_argument(NEEDS_LEVEL_4));
     }
     let is_wanted = |key: &String| {
         key.starts_with(&request.prefix) && request.key.as_ref().is_none_or(|one| one == key)

@@ -162,6 +162,8 @@ pub(super) struct Remarks {
     pub(super) divisions: Vec<Vec<usize>>,
     /// Whether it has a size unit, `ILIKE` or the function `DATE`.
     pub(super) is_extended: bool,
+    /// Whether it has a size unit that does not end in `B`.
+    pub(super) has_informal_unit: bool,
 }
 
 impl Predicate {
@@ -195,6 +197,11 @@ impl Predicate {
     /// Whether it has a size unit, `ILIKE` or the function `DATE`, which earlier releases refuse.
     pub fn is_extended(&self) -> bool {
         self.remarks.is_extended
+    }
+
+    /// Whether it has a size unit such as `G`, `Gi` or `bytes`, which earlier releases refuse.
+    pub fn has_informal_unit(&self) -> bool {
+        self.remarks.has_informal_unit
     }
 
     /// Whether the condition is true, rather than false or unknown.

@@ -251,11 +251,13 @@ impl Parser {
 
     fn with_unit(&mut self, value: Value<'static>) -> Result<Expr> {
         let is_number = matches!(value, Value::Int(_) | Value::Decimal(_) | Value::Float(_));
-        let bytes = (self.has_units && is_number).then(|| self.tokens.choice(unit));
-        let Some(bytes) = bytes.flatten() else {
+        let read = |word: &str| Some((unit(word)?, word.ends_with('B')));
+        let bytes = (self.has_units && is_number).then(|| self.tokens.choice(read));
+        let Some((bytes, ends_in_b)) = bytes.flatten() else {
             return Ok(Expr::Literal(value));
         };
         self.remarks.is_extended = true;
+        self.remarks.has_informal_unit |= !ends_in_b;
         let factor = (Operator::Multiply, Expr::Literal(Value::Int(bytes)));
         Expr::Arithmetic(Box::new(Expr::Literal(value)), vec![factor]).folded()
     }

@@ -79,16 +79,18 @@ fn check_numbers(tokens: &[TokenWithSpan], has_units: bool) -> Result<()> {
     Ok(())
 }
 
-/// The bytes of a size unit, in any case.
+/// The bytes of a size unit, in any case. A bare prefix is binary, as on the command line.
 pub(super) fn unit(word: &str) -> Option<i64> {
     let word = word.to_ascii_uppercase();
-    let prefix = word.strip_suffix('B')?;
-    let (prefix, base) = match prefix.strip_suffix('I') {
-        Some(prefix) if !prefix.is_empty() => (prefix, 1024_i64),
-        _ => (prefix, 1000),
-    };
-    let mut powers = ["", "K", "M", "G", "T", "P"].into_iter().zip(0..);
-    powers.find_map(|(name, power)| (name == prefix).then(|| base.pow(power)))
+    if matches!(word.as_str(), "B" | "BYTE" | "BYTES") {
+        return Some(1);
+    }
+    let mut powers = ['K', 'M', 'G', 'T', 'P'].into_iter().zip(1..);
+    powers.find_map(|(prefix, power)| match word.strip_prefix(prefix)? {
+        "" | "I" | "IB" => Some(1024_i64.pow(power)),
+        "B" => Some(1000_i64.pow(power)),
+        _ => None,
+    })
 }
 
 /// Converts a location in a text that begins at `origin`.

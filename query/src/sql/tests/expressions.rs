@@ -391,7 +391,7 @@ fn sizes_have_units_days_are_whole_and_ilike_ignores_case_and_composition() {
         assert!(predicate.is_extended());
     }
     assert!(!parse("date > 1 AND ilike = gb").unwrap().is_extended());
-    assert!(parse("a > 1G").unwrap_err().to_string().contains("GiB"));
+    assert!(parse("a > 1Gig").unwrap_err().to_string().contains("GiB"));
     let query = Query::parse("SELECT 1 kb, a ilike FROM S3Object", Timestamp::EPOCH);
     assert_eq!(query.unwrap().names(), ["kb", "ilike"]);
 }

@@ -82,6 +82,9 @@ async fn condition(
         filter if filter.needs_level_3() && Level::new(level) < Level::THIRD => {
             Err(AdminError::conflict(search::NEEDS_LEVEL_3))
         }
+        filter if filter.needs_level_4() && Level::new(level) < Level::FOURTH => {
+            Err(AdminError::conflict(search::NEEDS_LEVEL_4))
+        }
         _ => Ok(condition),
     };
     let checked = env::spawn_blocking(check).await;

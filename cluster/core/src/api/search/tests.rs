@@ -227,3 +227,19 @@ fn a_damaged_record_is_an_error_and_not_a_miss() {
         }
     }
 }
+
+#[test]
+fn size_units_are_those_of_the_command_line() {
+    let prefixed = ["k", "M", "g", "T", "P"].into_iter();
+    let prefixed =
+        prefixed.flat_map(|it| ["", "i", "iB", "B", "b"].map(|end| format!("{it}{end}")));
+    for unit in prefixed.chain(["B", "byte", "bytes"].map(str::to_owned)) {
+        for size in [format!("10{unit}"), format!("10 {unit}")] {
+            let bytes: enfilade_placement::units::ByteSize = size.parse().unwrap();
+            let expression = format!("{size} = {}", bytes.get());
+            assert!(matches(&expression, &clip()), "{expression}");
+            let is_new = !unit.ends_with(['b', 'B']);
+            assert_eq!(filter(&expression).unwrap().needs_level_4(), is_new);
+        }
+    }
+}
