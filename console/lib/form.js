@@ -17,6 +17,7 @@ import { button, errorBanner } from "./ui.js";
  * @property {boolean} [required]
  * @property {string} [placeholder]
  * @property {string} [hint]
+ * @property {(text: string) => string} [warning] Shown while typing, unless it is empty.
  * @property {Attributes} [attributes] Further attributes, such as `min` or `rows`.
  */
 
@@ -85,9 +86,13 @@ export function field(spec) {
     ...spec.attributes,
   });
   const hint = spec.hint && h("small", { id: `${id}-hint` }, spec.hint);
+  const warning = spec.warning && h("small", { class: "warn", "aria-live": "polite" });
+  input.addEventListener("input", () => {
+    if (warning) warning.textContent = spec.warning?.(input.value) ?? "";
+  });
   return spec.type === "checkbox"
     ? h("div", { class: "field check" }, input, label, hint)
-    : h("div", { class: "field" }, label, input, hint);
+    : h("div", { class: "field" }, label, input, hint, warning);
 }
 
 /**

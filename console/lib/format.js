@@ -1,4 +1,4 @@
-// Formats quantities for display.
+// Formats quantities for display, and parses those that people type.
 
 const UNITS = ["B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];
 
@@ -27,14 +27,69 @@ export function exactBytes(value) {
 }
 
 /**
- * Parses a size such as `64MiB` or `7.68 TB`; returns `null` for any other text.
+ * Parses a size as commands do: `64MiB`, `10G` or `7.68 TB`. Returns `null` for any other text.
  * @param {string} text
  */
 export function parseBytes(text) {
-  const match = /^(\d+(?:\.\d+)?)\s*(?:([kmgtp])(i?)b|b)?$/i.exec(text.trim());
+  const match = /^([\d_]*)\.?([\d_]*)\s*(?:([kmgtp])(i?b?)|b|bytes?)?$/i.exec(text.trim());
   if (!match) return null;
-  const power = match[2] ? "kmgtp".indexOf(match[2].toLowerCase()) + 1 : 0;
-  return Math.round(Number(match[1]) * (match[3] ? 1024 : 1000) ** power);
+  const [whole, fraction = ""] = match.slice(1, 3).map((digits) => digits.replaceAll("_", ""));
+  const power = match[3] ? "kmgtp".indexOf(match[3].toLowerCase()) + 1 : 0;
+  // "1.5" lacks its unit, and "1.000" may mean a thousand.
+  if (!(whole || fraction) || (fraction && power === 0)) return null;
+  const factor = (match[4]?.toLowerCase() === "b" ? 1000n : 1024n) ** BigInt(power);
+  return Number((BigInt(`${whole}${fraction}`) * factor) / 10n ** BigInt(fraction.length));
+}
+
+/**
+ * Parses bytes per second as commands do: `100MB/s` or `800Mbit/s`. Returns `null` for other text.
+ * @param {string} text
+ */
+export function parseRate(text) {
+  const size = text.replace(/\/\s*s\s*$/i, "").trim();
+  const unit = /bits?$/i.exec(size) ?? /[bB]ps$/.exec(size);
+  if (!unit) return parseBytes(size);
+  const amount = parseBytes(`${size.slice(0, unit.index)}B`);
+  return amount === null || unit[0] === "Bps" ? amount : Math.ceil(amount / 8);
+}
+
+/** @type {[RegExp, number][]} Months and years have their average lengths. */
+const TIME_UNITS = [
+  [/^(s|secs?|seconds?)$/i, 1],
+  [/^(m|mins?|minutes?)$/i, 60],
+  [/^(h|hrs?|hours?)$/i, 3600],
+  [/^(d|days?)$/i, 86400],
+  [/^(w|wks?|weeks?)$/i, 604800],
+  [/^months?$/i, 2630016],
+  [/^(y|yrs?|years?)$/i, 31557600],
+];
+
+/**
+ * Parses a duration into seconds as commands do: `1h30m` or `6 months`. Returns `null` for other
+ * text, and for `M`, which may mean minutes or months.
+ * @param {string} text
+ */
+export function parseDuration(text) {
+  const part = /(\d+(?:\.\d+)?)\s*([a-z]+)\s*/gi;
+  if (!text.trim() || text.replace(part, "").trim()) return null;
+  let seconds = 0;
+  for (const [, number, name = ""] of text.matchAll(part)) {
+    const unit = TIME_UNITS.find(([names]) => names.test(name));
+    if (!unit || name === "M") return null;
+    seconds += Number(number) * unit[1];
+  }
+  return Math.round(seconds);
+}
+
+/** @param {string} text A rate. */
+export function bitsWarning(text) {
+  const stem = /^\s*(.*)b\s*(\/\s*[sS]\s*)?$/.exec(text)?.[1];
+  return stem ? `This is read as bytes, not bits. For bits, write ${stem}bit/s.` : "";
+}
+
+/** @param {string} text A prefix. */
+export function starWarning(text) {
+  return text.includes("*") ? "A star is not a wildcard: keys must begin with exactly this." : "";
 }
 
 /** @param {number} value Bytes per second. */

@@ -5,7 +5,7 @@ import { stateBadge } from "../cluster/model.js";
 import { get, path, post, readOnly, session } from "../lib/api.js";
 import { formDialog } from "../lib/dialog.js";
 import { h, patch } from "../lib/dom.js";
-import { NONE, bytes, count, plural, time } from "../lib/format.js";
+import { NONE, bytes, count, plural, starWarning, time } from "../lib/format.js";
 import { poll } from "../lib/poll.js";
 import { href } from "../lib/router.js";
 import { table } from "../lib/table.js";
@@ -190,7 +190,7 @@ function rollBack(bucket) {
         hint: "In the time zone of this browser. The dry run also shows it in UTC.",
         attributes: { step: 1, max: "9999-12-31T23:59:59" },
       },
-      { name: "prefix", label: "Prefix", placeholder: "All keys" },
+      { name: "prefix", label: "Prefix", placeholder: "All keys", warning: starWarning },
     ],
     submit: "Dry run",
     onSubmit: async ({ local = "", prefix = "" }) => {

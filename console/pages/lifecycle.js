@@ -3,7 +3,7 @@
 import { get, session } from "../lib/api.js";
 import { confirmDialog, formDialog } from "../lib/dialog.js";
 import { h, patch } from "../lib/dom.js";
-import { capitalized, message, plural } from "../lib/format.js";
+import { capitalized, message, plural, starWarning } from "../lib/format.js";
 import { table } from "../lib/table.js";
 import { badge, button, card, empty } from "../lib/ui.js";
 import { ruleTargets } from "./classes.js";
@@ -112,7 +112,7 @@ async function addTransition(bucket) {
     intro: "The rule also applies to existing objects. By default, those below 128 KiB stay.",
     fields: [
       { name: "id", label: "Name", required: true },
-      { name: "prefix", label: "Prefix", placeholder: "The whole bucket" },
+      { name: "prefix", label: "Prefix", placeholder: "The whole bucket", warning: starWarning },
       { name: "days", label: "After (days)", type: "number", value: 30, required: true },
       await targetField(),
     ],

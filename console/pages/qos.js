@@ -3,7 +3,7 @@
 import { get, post, readOnly } from "../lib/api.js";
 import { confirmDialog, formDialog } from "../lib/dialog.js";
 import { h, patch } from "../lib/dom.js";
-import { NONE, count, exactBytes, rate } from "../lib/format.js";
+import { NONE, bitsWarning, count, exactBytes, parseRate, rate } from "../lib/format.js";
 import { poll } from "../lib/poll.js";
 import { table } from "../lib/table.js";
 import { button, card, empty } from "../lib/ui.js";
@@ -109,6 +109,7 @@ function fields(policy) {
       value: exactBytes(policy?.bandwidth),
       placeholder,
       hint: "Uploads and downloads together, such as 100 MiB.",
+      warning: bitsWarning,
     },
     {
       name: "requests",
@@ -134,7 +135,7 @@ function edit(tenant, policy) {
     submit: "Save",
     onSubmit: (values) => {
       const wanted = {
-        bandwidth: sizeOrNull(values.bandwidth?.replace(/\/s\s*$/, "")),
+        bandwidth: sizeOrNull(values.bandwidth, parseRate),
         requests: numberOrNull(values.requests),
         share: numberOrNull(values.share),
       };

@@ -3,7 +3,7 @@
 import { get, path, session } from "../lib/api.js";
 import { confirmDialog, formDialog } from "../lib/dialog.js";
 import { h, patch } from "../lib/dom.js";
-import { count, duration } from "../lib/format.js";
+import { count, duration, starWarning } from "../lib/format.js";
 import { poll } from "../lib/poll.js";
 import { table } from "../lib/table.js";
 import { badge, banner, button, card, empty, facts, prose } from "../lib/ui.js";
@@ -171,7 +171,7 @@ async function add(bucket) {
     fields: [
       { name: "id", label: "Name", required: true },
       await remoteField(),
-      { name: "prefix", label: "Prefix", placeholder: "The whole bucket" },
+      { name: "prefix", label: "Prefix", placeholder: "The whole bucket", warning: starWarning },
       { name: "markers", label: "Replicate delete markers", type: "checkbox", hint },
       { name: "deletes", label: "Replicate permanent deletes", type: "checkbox" },
     ],

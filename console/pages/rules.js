@@ -3,7 +3,7 @@
 import { get, post, readOnly } from "../lib/api.js";
 import { confirmDialog, formDialog } from "../lib/dialog.js";
 import { h } from "../lib/dom.js";
-import { bytes, duration, parseBytes } from "../lib/format.js";
+import { bytes, duration, parseBytes, parseDuration, starWarning } from "../lib/format.js";
 import { table } from "../lib/table.js";
 import { toast } from "../lib/toast.js";
 import { badge, banner, button, card, empty, facts } from "../lib/ui.js";
@@ -106,7 +106,7 @@ async function scopeFields(fixed) {
   const options = await get("/buckets");
   return [
     { name: "bucket", label: "Bucket", type: "select", options, required: true },
-    { name: "prefix", label: "Prefix", placeholder: "The whole bucket" },
+    { name: "prefix", label: "Prefix", placeholder: "The whole bucket", warning: starWarning },
   ];
 }
 
@@ -131,9 +131,8 @@ async function editRule(context, rule) {
   const days = (name, label, seconds) => ({
     name,
     label,
-    type: "number",
     value: typeof seconds === "number" ? seconds / DAY : "",
-    attributes: { min: 0, step: "any" },
+    hint: "Or a duration, such as 12h or 6 months.",
   });
   const places = ["local", ...context.tiers()].join(", ");
   const targets = [...context.tiers(), ...(await ruleTargets())];
@@ -175,8 +174,12 @@ function parseRule({ bucket = "", prefix = "" }, values) {
   const { copies = "", to, after, idle, size, spill, recall } = values;
   const minimum = parseBytes(size || "0");
   if (minimum === null) throw new Error("the minimum size is not valid: write it like 1 MiB");
-  /** @param {string | undefined} days */
-  const seconds = (days) => (days ? Math.round(Number(days) * DAY) : null);
+  const seconds = (text = "") => {
+    if (!text.trim()) return null;
+    const time = Number(text) >= 0 ? Math.round(Number(text) * DAY) : parseDuration(text);
+    if (Number.isSafeInteger(time)) return time;
+    throw new Error(`"${text}" is not a duration: write it like 30, 12h or 6 months`);
+  };
   return {
     bucket,
     prefix,

@@ -58,12 +58,13 @@ export function tenantCell({ bucket, user = "", built_in: builtIn }) {
 }
 
 /**
- * Parses a size; an empty field gives `null`.
+ * Parses a size; an empty field or a word such as `unlimited` gives `null`.
  * @param {string | undefined} text
+ * @param {(text: string) => number | null} [parse]
  */
-export function sizeOrNull(text) {
-  if (!text?.trim()) return null;
-  const size = parseBytes(text);
+export function sizeOrNull(text, parse = parseBytes) {
+  if (!text || /^(unlimited|none|off)?$/i.test(text.trim())) return null;
+  const size = parse(text);
   if (size === null) throw new Error(`"${text}" is not a size: write it like 500 MiB or 2 TB`);
   // JSON would round a larger number, and turn infinity into `null`, which removes the limit.
   if (!Number.isSafeInteger(size)) throw new Error("for 8 PiB or more, use the command line");

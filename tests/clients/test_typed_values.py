@@ -7,7 +7,9 @@ import subprocess
 import threading
 from http.server import BaseHTTPRequestHandler, HTTPServer
 
+import browser
 import pytest
+from playwright.sync_api import expect
 
 import cluster
 
@@ -121,3 +123,47 @@ def test_a_search_stays_below_the_prefix_of_its_url(own):
 
 def test_a_search_takes_the_sizes_of_the_command_line(own):
     assert "current/a" in own.admin("search", "media", "size = 2K AND size < 10G")
+
+
+# What the console's parsers and the commands must both make of a text; None if they refuse it.
+VALUES = {
+    "parseBytes": {"10G": 10 << 30, "10gi": 10 << 30, "3.84TB": 384 * 10**10, ".5k": 512}
+    | {"1_000 bytes": 1000, "1.3 KiB": 1331, "1.5": None, "1,5G": None, "G": None},
+    "parseRate": {"1M/s": 1 << 20, "8Mb/s": 8 * 10**6, "8Mbps": 10**6, "8 mbit/s": 10**6}
+    | {"8MBps": 8 * 10**6, "1M/h": None},
+    "parseDuration": {"30D": 30 * 86400, "1h 30m": 5400, "6 Months": 15_780_096, "1.5d": 129_600}
+    | {"6M": None, "soon": None, "-1d": None},
+}
+FLAGS = {
+    "parseBytes": ("quota set --bucket media --force --bytes", "bytes"),
+    "parseRate": ("qos set --bucket media --bandwidth", "bandwidth"),
+    "parseDuration": ("tier update COLD --keep-deleted", "keep_deleted_seconds"),
+}
+
+
+@pytest.mark.parametrize("parser", VALUES)
+def test_the_console_reads_values_as_commands_do(own, chromium, parser):
+    line, field = FLAGS[parser]
+    script = "async ([url, name, text]) => (await import(url))[name](text)"
+    with browser.visit(chromium, own) as console:
+        page = console.login()
+        for text, value in VALUES[parser].items():
+            assert page.evaluate(script, [f"{console.url}lib/format.js", parser, text]) == value
+            done = command(own.url("admin"), *line.split(), text, "--json")
+            assert json.loads(done.stdout or "{}").get(field) == value, done
+
+
+def test_the_console_warns_about_stars_and_bits(own, chromium):
+    with browser.visit(chromium, own) as console:
+        console.login()
+        for route, button, label, text, warning in [
+            ("#/tiers", "Add pin", "Prefix", "current/*", "not a wildcard"),
+            ("#/limits", "Set limits", "Bandwidth per second", "100Mb/s", "not bits"),
+        ]:
+            dialog = console.open(route).get_by_role("dialog")
+            console.button(button).click()
+            dialog.get_by_label(label, exact=True).fill(text)
+            expect(dialog).to_contain_text(warning)
+            dialog.get_by_label(label, exact=True).fill("100MB")
+            expect(dialog).not_to_contain_text(warning)
+            console.button("Cancel").click()
