@@ -11,6 +11,7 @@ import * as bucket from "../pages/bucket.js";
 import * as buckets from "../pages/buckets.js";
 import * as classes from "../pages/classes.js";
 import * as limits from "../pages/limits.js";
+import * as nas from "../pages/nas.js";
 import * as object from "../pages/object.js";
 import * as objects from "../pages/objects.js";
 import * as policies from "../pages/policies.js";
@@ -36,6 +37,7 @@ export const ROUTES = [
   { path: "/search", title: "Search", render: search.render },
   { path: "/classes", title: "Storage classes", render: classes.render },
   { path: "/tiers", title: "Tiers and rules", render: tiers.render },
+  { path: "/nas", title: "NAS volumes", render: nas.render },
   { path: "/users", title: "Users and keys", render: users.render },
   { path: "/policies", title: "Policies", render: policies.render },
   { path: "/limits", title: "Quotas and QoS", render: limits.render },
@@ -69,6 +71,7 @@ export const NAVIGATION = {
     { label: "Search", icon: "search", sections: ["search"], admin: false },
     { label: "Storage classes", icon: "grid", sections: ["classes"], admin: true },
     { label: "Tiers and rules", icon: "tiers", sections: ["tiers"], admin: true },
+    { label: "NAS volumes", icon: "folder", sections: ["nas"], admin: true },
   ],
   Access: [
     { label: "Users and keys", icon: "user", sections: ["users"], admin: true },
