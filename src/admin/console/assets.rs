@@ -60,6 +60,7 @@ const FILES: &[(&str, &str)] = embed![
     "pages/identity-actions.js",
     "pages/lifecycle.js",
     "pages/limits.js",
+    "pages/media.js",
     "pages/nas.js",
     "pages/object-actions.js",
     "pages/object.js",
