@@ -1,4 +1,4 @@
-// The page of one object: its properties, metadata, tags, versions and copies.
+// The page of one object: its preview, properties, metadata, tags, versions and copies.
 
 import { post } from "../lib/api.js";
 import { confirmDialog } from "../lib/dialog.js";
@@ -11,6 +11,7 @@ import { toast } from "../lib/toast.js";
 import { badge, banner, button, card, empty, facts, loading, pageHeader } from "../lib/ui.js";
 import { Pages, breadcrumbs, folderOf, inline, literal, permissions, rowButton } from "./common.js";
 import { fieldsCard } from "./extraction.js";
+import { previewCard } from "./media.js";
 import {
   OBJECT_ACTIONS,
   cannot,
@@ -85,6 +86,7 @@ export async function render(page) {
   const view = { version, denied, signal: page.signal, refresh: () => refresh() };
   const header = h("div");
   const properties = h("div", { class: "stack" }, loading());
+  const preview = previewCard(version, page.signal);
   const panels = [
     tagsCard(version, denied, page.signal),
     fieldsCard(version, page.signal),
@@ -96,14 +98,18 @@ export async function render(page) {
   page.root.append(
     breadcrumbs(bucket, folderOf(key)),
     header,
+    preview.element,
     h("div", { class: "columns" }, card({ title: "Properties" }, properties), tags),
     ...others,
   );
   const describe = async () => {
     try {
-      patch(properties, propertyList(await send("HEAD", version, { signal: page.signal })));
+      const head = await send("HEAD", version, { signal: page.signal });
+      patch(properties, propertyList(head));
       patch(header, heading(view, true));
+      await preview.show(head);
     } catch (error) {
+      preview.clear();
       patch(properties, banner("warn", whyUnreadable(error)));
       // An object that needs a customer's key, or that the user may not read, can still be deleted.
       patch(header, heading(view, !hasStatus(error, 404, 405)));

@@ -1,10 +1,9 @@
-// Searches a bucket by filters or an expression, and shows previews of images.
+// Searches a bucket by filters or an expression, and acts on the results.
 
 import { post, readOnly, session } from "../lib/api.js";
 import { h, patch } from "../lib/dom.js";
 import { form } from "../lib/form.js";
 import { bytes, capitalized, duration, plural, time } from "../lib/format.js";
-import { icon } from "../lib/icons.js";
 import { href } from "../lib/router.js";
 import { table } from "../lib/table.js";
 import { toast } from "../lib/toast.js";
@@ -21,7 +20,7 @@ import {
 } from "../lib/ui.js";
 import { Pages, inline, literal } from "./common.js";
 import { confirmDryRun } from "./dry-run.js";
-import { address } from "./s3.js";
+import { previewButton } from "./media.js";
 import { FILTERS, expressionOf } from "./search-filters.js";
 
 /** @import { Field } from "../lib/form.js" */
@@ -49,12 +48,6 @@ import { FILTERS, expressionOf } from "./search-filters.js";
 
 const PAGE_SIZE = 20;
 const EMPTY_HINT = "Fields such as video.height need extraction, which is a setting of the bucket.";
-
-/** A preview is the whole object, which the browser scales. */
-const PREVIEW_BYTES_MAX = 16 << 20;
-
-/** Raster formats only: a browser recognises them by their content, and they hold no script. */
-const PREVIEW_TYPES = /^image\/(avif|bmp|gif|jpeg|png|webp)$/;
 
 /** @type {Field[]} */
 const FIELDS = [
@@ -150,10 +143,10 @@ function columns(bucket) {
   /** @param {Found} found */
   const name = (found) =>
     h(
-      "a",
-      { class: "entry", href: href(["object"], { bucket, key: found.key }) },
-      preview(bucket, found),
-      literal(found.key),
+      "div",
+      { class: "entry" },
+      previewButton(bucket, found),
+      h("a", { href: href(["object"], { bucket, key: found.key }) }, literal(found.key)),
     );
   return [
     { label: "Object", cell: name },
@@ -162,20 +155,6 @@ function columns(bucket) {
     { label: "Modified", cell: ({ modified }) => time(modified) },
     { label: "Location", cell: ({ location }) => capitalized(location) },
   ];
-}
-
-/**
- * A migrated image has no preview, because reading it could start a recall.
- * @param {string} bucket
- * @param {Found} found
- */
-function preview(bucket, { key, size, location, file, content_type: declared }) {
-  const isImage = PREVIEW_TYPES.test(file?.type ?? declared ?? "");
-  const isShown = isImage && size <= PREVIEW_BYTES_MAX && location !== "migrated";
-  /** @param {{currentTarget: HTMLElement}} event */
-  const onerror = (event) => event.currentTarget.replaceWith(icon("file"));
-  const image = { loading: "lazy", src: address({ bucket, key }), alt: "", onerror };
-  return h("span", { class: "preview" }, isShown ? h("img", image) : icon("file"));
 }
 
 /** @param {Found} found */
