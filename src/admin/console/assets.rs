@@ -73,6 +73,7 @@ const FILES: &[(&str, &str)] = embed![
     "pages/replication.js",
     "pages/rules.js",
     "pages/s3.js",
+    "pages/search-export.js",
     "pages/search-filters.js",
     "pages/search.js",
     "pages/tags.js",
