@@ -67,7 +67,7 @@ export async function render(page) {
  * `null` if the user may list neither.
  * @param {AbortSignal} signal
  */
-async function listBuckets(signal) {
+export async function listBuckets(signal) {
   /** @param {unknown} error */
   const unlessDenied = (error) => (hasStatus(error, 403) ? null : Promise.reject(error));
   const { admin_read, objects_unavailable } = session();

@@ -18,9 +18,11 @@ import {
   pageHeader,
   warningBanners,
 } from "../lib/ui.js";
+import { listBuckets } from "./buckets.js";
 import { Pages, inline, literal } from "./common.js";
 import { confirmDryRun } from "./dry-run.js";
 import { previewButton } from "./media.js";
+import { exportCsv } from "./search-export.js";
 import { FILTERS, expressionOf } from "./search-filters.js";
 
 /** @import { Field } from "../lib/form.js" */
@@ -51,7 +53,7 @@ const EMPTY_HINT = "Fields such as video.height need extraction, which is a sett
 
 /** @type {Field[]} */
 const FIELDS = [
-  { name: "bucket", label: "Bucket", required: true },
+  { name: "bucket", label: "Bucket", required: true, attributes: { list: "bucket-names" } },
   { name: "prefix", label: "Prefix" },
   ...FILTERS,
 ];
@@ -70,7 +72,13 @@ export function render(page) {
   });
   question.classList.add("one-line", "search");
   const intro = "Finds objects by their key, tags, metadata and the fields extracted from them.";
-  page.root.append(pageHeader("Search", intro), card({}, question), results.element);
+  const names = h("datalist", { id: "bucket-names" });
+  page.root.append(pageHeader("Search", intro), card({}, question, names), results.element);
+  // The list only suggests: a user may search buckets that it lacks, or be unable to load it.
+  listBuckets(page.signal).then(
+    (buckets) => patch(names, buckets?.map(({ name }) => h("option", { value: name }))),
+    () => null,
+  );
   if (page.query.get("bucket")) question.requestSubmit();
 }
 
@@ -129,7 +137,8 @@ class Results {
     };
     this.element.replaceChildren();
     await step();
-    const options = { title: "Results", actions: recallButton(search), flush: true };
+    const save = button("Export CSV", () => exportCsv(search), { small: true, icon: "download" });
+    const options = { title: "Results", actions: [recallButton(search), save], flush: true };
     this.element.replaceChildren(card(options, notes, list.element, footer));
     complete().catch((error) => signal.aborted || patch(footer, errorBanner(error)));
   }
