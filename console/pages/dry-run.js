@@ -21,6 +21,18 @@ import { literal } from "./common.js";
  * @property {string[]} notes
  * @property {string[]} [warnings]
  * @property {string | null} error
+ * @property {Bill | null} [bill]
+ */
+
+/**
+ * @typedef {object} Bill
+ * @property {number} write_requests
+ * @property {number} read_requests
+ * @property {number} restore_requests
+ * @property {number} upload_bytes
+ * @property {number} download_bytes
+ * @property {number} minimum_days
+ * @property {{once_micros: number, monthly_micros: number, minimum_micros: number} | null} cost
  */
 
 /**
@@ -30,6 +42,7 @@ import { literal } from "./common.js";
  * @param {Job} options.job
  * @param {string[]} [options.warnings]
  * @param {(job: Job) => [string, string][]} [options.totals] Labels what the job has counted.
+ * @param {boolean} [options.needsBill] Allows the change only once the dry run is complete.
  * @param {string} [options.submit] The label of the confirming button.
  * @param {() => Promise<unknown>} options.apply
  * @returns {Promise<boolean>} Whether the change was applied.
@@ -39,16 +52,24 @@ export async function confirmDryRun({
   job,
   warnings = [],
   totals = transfers,
+  needsBill = false,
   submit = "Apply",
   apply,
 }) {
   const [notices, result] = [h("div", { class: "slot" }), h("div", { class: "stack" })];
   const closed = new AbortController();
   const isCounting = () => ["running", "paused"].includes(job.state);
+  const draw = () => {
+    const isDone = job.state === "done";
+    const bill = isDone && (job.bill || needsBill) ? charges(job.bill) : [];
+    patch(result, report(job, isCounting(), [...totals(job), ...bill]));
+    const confirm = result.closest("form")?.querySelector("button.primary");
+    confirm?.toggleAttribute("disabled", needsBill && !isDone);
+  };
   const load = async () => {
-    patch(result, report(job, isCounting(), totals(job)));
+    draw();
     if (isCounting()) job = await get(path`/jobs/${job.id}`, closed.signal);
-    patch(result, report(job, isCounting(), totals(job)));
+    draw();
   };
   poll({ notices, signal: closed.signal }, load, 1);
   let applied = Promise.resolve(false);
@@ -71,6 +92,32 @@ export async function confirmDryRun({
  */
 function transfers(job) {
   return [["Would be copied or moved", `${plural(job.objects, "object")}, ${bytes(job.bytes)}`]];
+}
+
+/**
+ * @param {Job["bill"]} bill
+ * @returns {[string, string][]}
+ */
+function charges(bill) {
+  if (!bill) return [["Cost", "No charges from a cloud tier are expected"]];
+  const { cost, minimum_days: days } = bill;
+  /** @param {number} micros */
+  const money = (micros) => (micros / 1e6).toFixed(micros > 0 && micros < 1e6 ? 6 : 2);
+  const requests = [
+    plural(bill.write_requests, "write"),
+    plural(bill.read_requests, "read"),
+    plural(bill.restore_requests, "restore"),
+  ];
+  const sums = cost && `${money(cost.once_micros)} once, and ${money(cost.monthly_micros)} a month`;
+  const least = cost ? `, which cost ${money(cost.minimum_micros)}` : "";
+  /** @type {[string, string][]} */
+  const rows = [
+    ["Requests", requests.join(", ")],
+    ["Transfer", `${bytes(bill.upload_bytes)} up, ${bytes(bill.download_bytes)} down`],
+    ["Cost", sums ?? "Unknown until each tier has prices"],
+  ];
+  if (days > 0) rows.push(["Minimum storage", plural(days, "day") + least]);
+  return rows;
 }
 
 /**
