@@ -61,6 +61,7 @@ const FILES: &[(&str, &str)] = embed![
     "pages/lifecycle.js",
     "pages/limits.js",
     "pages/media.js",
+    "pages/moves.js",
     "pages/nas.js",
     "pages/object-actions.js",
     "pages/object.js",
