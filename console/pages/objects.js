@@ -11,6 +11,7 @@ import { table } from "../lib/table.js";
 import { toastError } from "../lib/toast.js";
 import { button, card, empty, pageHeader } from "../lib/ui.js";
 import { Pages, breadcrumbs, inline, literal, permissions, settingsLink } from "./common.js";
+import { moveButtons } from "./moves.js";
 import {
   OBJECT_ACTIONS,
   cannot,
@@ -43,6 +44,7 @@ export async function render(page) {
   ]);
   if (page.signal.aborted) return;
   const folder = new Folder(page, bucket, prefix, denied);
+  const moves = moveButtons({ bucket, prefix }, prefix ? "folder" : "bucket");
   page.root.append(
     breadcrumbs(bucket, prefix),
     pageHeader(
@@ -52,6 +54,7 @@ export async function render(page) {
       settingsLink(bucket, false),
       uploadControls(bucket, prefix, denied("s3:PutObject")),
     ),
+    h("div", { class: "actions end slot" }, moves),
     uploadPanel(page.signal, folder.refresh),
     folder.element,
   );

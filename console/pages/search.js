@@ -6,7 +6,6 @@ import { form } from "../lib/form.js";
 import { bytes, capitalized, duration, plural, time } from "../lib/format.js";
 import { href } from "../lib/router.js";
 import { table } from "../lib/table.js";
-import { toast } from "../lib/toast.js";
 import {
   badge,
   button,
@@ -19,9 +18,9 @@ import {
   warningBanners,
 } from "../lib/ui.js";
 import { listBuckets } from "./buckets.js";
-import { Pages, inline, literal } from "./common.js";
-import { confirmDryRun } from "./dry-run.js";
+import { Pages, inline, literal, rowButton } from "./common.js";
 import { previewButton } from "./media.js";
+import { moveButtons, pin } from "./moves.js";
 import { exportCsv } from "./search-export.js";
 import { FILTERS, expressionOf } from "./search-filters.js";
 
@@ -138,7 +137,10 @@ class Results {
     this.element.replaceChildren();
     await step();
     const save = button("Export CSV", () => exportCsv(search), { small: true, icon: "download" });
-    const options = { title: "Results", actions: [recallButton(search), save], flush: true };
+    const { bucket, prefix, expression } = search;
+    // Without an expression, a job would also move older versions.
+    const moves = moveButtons({ bucket, prefix, where: expression || "TRUE" }, "all");
+    const options = { title: "Results", actions: [moves, save], flush: true };
     this.element.replaceChildren(card(options, notes, list.element, footer));
     complete().catch((error) => signal.aborted || patch(footer, errorBanner(error)));
   }
@@ -157,12 +159,16 @@ function columns(bucket) {
       previewButton(bucket, found),
       h("a", { href: href(["object"], { bucket, key: found.key }) }, literal(found.key)),
     );
+  /** @param {Found} found */
+  const actions = ({ key }) =>
+    session().admin_read && rowButton("Pin", key, readOnly(), () => pin({ bucket, prefix: key }));
   return [
     { label: "Object", cell: name },
     { label: "Content", cell: describe },
     { label: "Size", numeric: true, cell: ({ size }) => bytes(size) },
     { label: "Modified", cell: ({ modified }) => time(modified) },
     { label: "Location", cell: ({ location }) => capitalized(location) },
+    { label: "", cell: actions },
   ];
 }
 
@@ -178,20 +184,4 @@ function describe({ file, content_type: declared, image, video, audio, table, ex
   ];
   const text = literal(parts.filter(Boolean).join(" · "));
   return inline(text, extraction?.error && badge("Extraction failed", "warn"));
-}
-
-/** @param {Search} search */
-function recallButton({ bucket, prefix, expression }) {
-  const recall = async () => {
-    // Without an expression, the job would also recall older versions.
-    const move = { action: "recall", bucket, prefix, where: expression || "TRUE" };
-    const applied = await confirmDryRun({
-      change: "Recall every object that this search selects from its tier.",
-      job: await post("/tier-moves", { ...move, dry_run: true }),
-      apply: () => post("/tier-moves", move),
-    });
-    if (applied) toast("Started the recall. Jobs and repairs shows its progress.");
-  };
-  const options = { small: true, disabled: readOnly() };
-  return session().admin_read && button("Recall all", recall, options);
 }

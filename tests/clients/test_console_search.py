@@ -164,7 +164,7 @@ def test_the_results_are_recalled_from_a_tier(console, server):
     console.button("Recall all").click()
     expect(console.page.get_by_role("dialog")).to_contain_text("1 object,")
     assert found(server, "location = 'premigrated'") == []
-    console.submit("Apply")
+    console.submit("Recall")
     cluster.wait_for(lambda: found(server, "location = 'premigrated'") == [AWKWARD])
 
 
