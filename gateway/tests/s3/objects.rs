@@ -273,8 +273,9 @@ async fn requests_are_counted_by_operation() {
         family
             .get_metric()
             .iter()
-            .find(of)
+            .filter(of)
             .map(|metric| metric.get_counter().get_value())
+            .reduce(|one, other| one + other)
     };
     assert_eq!(
         value("enfilade_gateway_requests_total", "GetObject"),

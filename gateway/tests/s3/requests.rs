@@ -102,6 +102,7 @@ async fn what_would_change_the_meaning_of_a_write_is_refused() {
         .unwrap()
         .get_metric()
         .iter()
+        .filter(|metric| metric.get_counter().get_value() > 0.0)
         .flat_map(|metric| metric.get_label());
     let mut classes = labels.filter(|label| label.name() == "class");
     assert!(classes.all(|class| class.value() == "client"));

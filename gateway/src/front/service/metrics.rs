@@ -7,6 +7,8 @@ use prometheus::{
     HistogramOpts, HistogramVec, IntCounterVec, IntGauge, Opts, Registry, exponential_buckets,
 };
 
+use crate::front::s3::{OPERATIONS, POST_OBJECT};
+
 /// The `operation` label of a request that was rejected before routing.
 pub(crate) const UNKNOWN: &str = "Unknown";
 
@@ -71,6 +73,11 @@ impl Metrics {
             &["operation", "class"],
         )?;
         registry.register(Box::new(errors.clone()))?;
+        // A rate misses the first error of a series that begins with it.
+        let operations = OPERATIONS.iter().map(|operation| operation.name);
+        for operation in operations.chain([POST_OBJECT.name, UNKNOWN]) {
+            errors.with_label_values(&[operation, "server"]);
+        }
         let seconds = HistogramVec::new(
             HistogramOpts::new(
                 "enfilade_gateway_request_seconds",
