@@ -24,6 +24,8 @@ import { badge, prose } from "../lib/ui.js";
  * @property {boolean} healthy
  * @property {string[]} reasons
  * @property {string[]} warnings
+ * @property {{severity: string, cause: string | null}[]} [findings] In the order of both lists.
+ * @property {{reads: string, writes: string} | null} [clients]
  * @property {boolean} metadata
  * @property {string} cluster
  * @property {string} profile

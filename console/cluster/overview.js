@@ -87,15 +87,21 @@ export function render(page) {
 }
 
 /** @param {Status} status */
-function header({ healthy, metadata, cluster, profile, classes }) {
+function header({ healthy, metadata, cluster, profile, classes, clients }) {
   const code = classes?.find((one) => one.default)?.profile ?? profile;
   const health = healthy ? badge("Healthy", "good") : badge("Unhealthy", "bad");
   const description = metadata && `Cluster ${cluster} · erasure code ${code}`;
-  return pageHeader(["Overview ", health], description);
+  /** @param {string | undefined} share @param {string} name */
+  const failing = (share, name) =>
+    (share === "none" || share === "some") &&
+    [" ", badge(`${share === "none" ? "All" : "Some"} ${name} fail`, "bad")];
+  const service = [failing(clients?.reads, "reads"), failing(clients?.writes, "writes")];
+  return pageHeader(["Overview ", health, service], description);
 }
 
 /** @param {Status} status */
-function findings({ reasons, warnings, stranded }) {
+function findings({ reasons: all, warnings, findings = [], stranded }) {
+  const reasons = all.filter((_, index) => !findings[index]?.cause);
   /** @param {string[]} texts */
   const list = (texts) =>
     h("ul", { class: "findings" }, texts.map((text) => h("li", null, linked(text))));

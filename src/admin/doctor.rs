@@ -97,12 +97,10 @@ impl Admin {
     async fn state(&self) -> (Vec<Drive>, Status) {
         let processes = self.processes();
         if self.has_quorum().await
-            && let Ok(facts) = self.facts_with(Volumes::Sums, Sources::Processes).await
+            && let facts = self.facts_with(Volumes::Sums, Sources::Processes)
+            && let (Ok(facts), status) = tokio::join!(facts, self.status())
         {
-            return (
-                status::drives::list(&facts, &processes),
-                status::build(&facts, &processes),
-            );
+            return (status::drives::list(&facts, &processes), status);
         }
         let documents = self.documents().map(DocumentCache::current);
         let facts = Facts {

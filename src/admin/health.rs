@@ -17,7 +17,7 @@ use crate::backups;
 use crate::hardware::{self, Inventory};
 use crate::status::gather::{FEW_VOLUMES, Volumes, gather};
 use crate::status::{self, Facts};
-use crate::status::{metrics, ports};
+use crate::status::{codes, metrics, ports};
 use crate::{api, model, quotas};
 
 /// The timeout for gathering facts. It covers a leader election, which takes a few seconds.
@@ -98,46 +98,44 @@ impl Admin {
                 let (view, processes) = (self.monitor.view(), self.processes());
                 let failed = ports::unreachable(view.topology.enclosures.values().collect()).await;
                 let mut status = status::unknown(&format!("{error:#}"), &processes);
-                status.reasons.extend(failed.iter().map(ports::reason));
+                status.findings.extend(failed.iter().map(ports::finding));
                 let awaited = self.awaited.lock().clone();
                 let awaited = awaited.filter(|_| self.ready.get().is_none());
                 let waits = |error| format!("this process is waiting to start: {error}");
-                status.reasons.extend(awaited.map(waits));
+                status.add(codes::STARTING, awaited.map(waits));
                 status.unreachable_ports = failed;
                 status
             }
         };
         if let Some(fault) = self.replica_fault.get().and_then(|fault| fault()) {
-            status.healthy = false;
-            status.reasons.insert(0, fault);
+            status.findings.insert(0, codes::REPLICA_FAULT.found(fault));
         }
         if let Ok(facts) = &facts
             && status.volumes.partly_unreadable > 0
         {
-            status.reasons.extend(self.unreadable_objects(facts).await);
+            status.findings.extend(self.unreadable_objects(facts).await);
         }
         let overdue = backups.iter().flat_map(backups::Summary::warnings);
-        status.warnings.extend(overdue.chain(outdated));
+        status.add(codes::BACKUPS_FAILING, overdue);
+        status.add(codes::CENSUS_OUTDATED, outdated);
         self.report_keys(&mut status);
         if let Ok(documents) = self.documents() {
             // Without the metadata service, the last known documents apply.
             if let Ok(facts) = &facts {
-                let remotes = remotes::warnings(self, facts, &documents.current()).await;
-                status.warnings.extend(remotes);
+                let remotes = remotes::findings(self, facts, &documents.current()).await;
+                status.findings.extend(remotes);
             }
-            status
-                .warnings
-                .extend(rules::warnings(&documents.current()));
-            status.warnings.extend(jobs::warnings(&documents.current()));
-            status
-                .warnings
-                .extend(Shortage::problem(&documents.current()));
+            let documents = documents.current();
+            status.add(codes::TIERING_STALLED, rules::warnings(&documents));
+            status.add(codes::JOB_SETTINGS, jobs::warnings(&documents));
+            status.add(codes::TIERING_STALLED, Shortage::problem(&documents));
         }
         let mut measured = Vec::new();
         if let (Ok(facts), Ok(documents)) = (&facts, self.documents()) {
             measured = api::tenants::quotas::report(self, &facts.view, documents.current()).await;
         }
-        status.warnings.extend(quotas::warning(&measured));
+        status.add(codes::QUOTA_FULL, quotas::warning(&measured));
+        status.conclude();
         self.monitor.set_quotas(quotas::metrics::fullest(measured));
         status.backups = backups;
         if self.exports_status() {
@@ -163,24 +161,23 @@ impl Admin {
         let Some(keys) = self.custodian.get() else {
             return;
         };
-        status.warnings.extend(keys.warnings());
+        status.add(codes::KEYS_AT_RISK, keys.warnings());
         for risk in keys.risks() {
-            let text = format!("{}: {}", risk.problem, risk.advice);
-            match risk.is_lost {
-                true => status.reasons.push(text),
-                false => status.warnings.push(text),
-            }
-            status.healthy &= !risk.is_lost;
+            let code = match risk.is_lost {
+                true => codes::KEY_LOST,
+                false => codes::KEYS_AT_RISK,
+            };
+            status.add(code, [format!("{}: {}", risk.problem, risk.advice)]);
         }
     }
 
-    async fn unreadable_objects(&self, facts: &Facts) -> Option<String> {
+    async fn unreadable_objects(&self, facts: &Facts) -> Option<model::health::HealthFinding> {
         let inventory = enfilade_recovery::inventory::Inventory {
             view: facts.view.clone(),
             metadata: Arc::clone(self.metadata.get()?),
             nodes: Arc::clone(self.nodes.get()?),
         };
-        status::unreadable::reason(&inventory, facts).await
+        status::unreadable::finding(&inventory, facts).await
     }
 
     /// Describes this process, and probes the ports of the enclosures that the query names.

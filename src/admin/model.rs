@@ -18,7 +18,7 @@ use utoipa::ToSchema;
 
 pub use self::buckets::{bucket_settings, import, nas, replication, survey};
 pub use self::cluster::roles::{MetaDevice, RoleLevel, Upgrade};
-pub use self::cluster::{directory, doctor, events, inline, jobs, join, keyring};
+pub use self::cluster::{directory, doctor, events, health, inline, jobs, join, keyring};
 pub use self::hardware::local::{
     FileSystem, LocalDoubt, LocalDrive, LocalQuery, LocalReport, Space, UnreachablePort,
 };
@@ -39,6 +39,12 @@ pub struct Status {
     pub reasons: Vec<String>,
     /// Conditions that need attention but do not make the cluster unhealthy, such as f < m.
     pub warnings: Vec<String>,
+    /// The same faults and conditions as data, in the order of both lists.
+    #[serde(default)]
+    pub findings: Vec<health::HealthFinding>,
+    /// Whether clients can read and write.
+    #[serde(default)]
+    pub clients: Option<health::ClientService>,
     /// Whether the metadata service responded. If not, the fields that depend on it are defaults.
     pub metadata: bool,
     /// The cluster id.

@@ -5,8 +5,10 @@ pub(super) mod blocked;
 pub(crate) mod census;
 pub(super) mod classes;
 mod clocks;
+pub(crate) mod codes;
 pub(super) mod drives;
 pub mod durability;
+mod findings;
 pub(super) mod gather;
 pub(super) mod inspect;
 pub(super) mod metrics;
@@ -44,7 +46,7 @@ pub(super) use enfilade_recovery::key_name;
 
 use self::classes::ClassReview;
 use self::stripes::Stripes;
-use self::verdict::{process_reason, reasons, warnings};
+use self::verdict::{failures, process_failure, warnings};
 use crate::hardware::Inventory;
 use crate::model;
 use crate::status::drives::{DriveReports, state_of};
@@ -116,16 +118,14 @@ impl Facts {
 
 /// The status while the metadata service is unavailable.
 pub fn unknown(cause: &str, processes: &[model::Process]) -> model::Status {
-    let mut status = model::Status {
-        reasons: vec![format!(
-            "the metadata service is unavailable: {cause}; start the nodes that hold its replicas, \
-             or if they run, see their own status or logs"
-        )],
-        ..model::Status::default()
-    };
-    status
-        .reasons
-        .extend(processes.iter().filter_map(process_reason));
+    let mut status = model::Status::default();
+    let problem = format!(
+        "the metadata service is unavailable: {cause}; start the nodes that hold its replicas, or \
+         if they run, see their own status or logs"
+    );
+    status.add(codes::METADATA_UNAVAILABLE, [problem]);
+    (status.findings).extend(processes.iter().filter_map(process_failure));
+    status.conclude();
     status
 }
 
@@ -185,13 +185,13 @@ pub(crate) fn build(facts: &Facts, processes: &[model::Process]) -> model::Statu
         wrong_clocks: clocks::wrong(facts),
         ..model::Status::default()
     };
-    status.reasons = reasons(&status, facts, &reports, processes);
-    status.warnings = warnings(&status, facts, &reports);
+    status.findings = failures(&status, facts, &reports, processes);
+    status.findings.extend(warnings(&status, facts, &reports));
     blocked::report(facts, &mut status);
     if let Some(classes) = ClassReview::new(facts, processes) {
         classes.report(&mut status);
     }
-    status.healthy = status.reasons.is_empty();
+    status.conclude();
     status
 }
 

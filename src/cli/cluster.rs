@@ -7,6 +7,7 @@ pub(crate) mod status;
 pub(crate) mod support;
 pub(crate) mod top;
 pub(crate) mod upgrade;
+pub(crate) mod verdict;
 
 use std::io::{IsTerminal as _, stderr};
 use std::time::{Duration, UNIX_EPOCH};

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
-use comfy_table::{Table, presets};
+use comfy_table::{ContentArrangement, Table, presets};
 use enfilade_admin::model::classes::Stranded;
 use enfilade_admin::model::directory::ProcessVersion;
 use enfilade_admin::model::{
@@ -12,23 +12,15 @@ use enfilade_admin::model::{
 use enfilade_admin::status::{durability, duration, group_name, word};
 use enfilade_placement::units::ByteSize;
 
-/// The text of `enfilade status`.
-pub(crate) fn status(status: &Status) -> String {
+/// Beyond this number, `status` lists only the faulty enclosures and partitions.
+const LISTED_MAX: usize = 8;
+
+/// The text of `enfilade status`. Unless `is_whole`, it has a line for each cause.
+pub(crate) fn status(status: &Status, is_whole: bool) -> String {
     let mut text = String::new();
-    let verdict = if status.healthy {
-        "healthy"
-    } else {
-        "NOT HEALTHY"
-    };
-    line(&mut text, "status", verdict);
-    status
-        .reasons
-        .iter()
-        .for_each(|reason| line(&mut text, "", &format!("- {reason}")));
-    status
-        .warnings
-        .iter()
-        .for_each(|warning| line(&mut text, "warning", warning));
+    for (name, value) in crate::cluster::verdict::lines(status, is_whole) {
+        line(&mut text, name, &value);
+    }
     if !status.metadata {
         return text + &versions(&status.processes);
     }
@@ -61,10 +53,17 @@ pub(crate) fn status(status: &Status) -> String {
         let what = format!("{percent} % of {capacity} in use at enclosure {id} ({folder})");
         line(&mut text, "metadata", &what);
     }
-    leaders(&mut text, status);
+    leaders(&mut text, status, is_whole);
     text.push_str(&versions(&status.processes));
-    text.push('\n');
-    text.push_str(&enclosures(&status.enclosures));
+    let mut listed = status.enclosures.clone();
+    if !is_whole && listed.len() > LISTED_MAX {
+        listed.retain(|one| one.state != "up" || one.drives_healthy < one.drives);
+        listed.truncate(LISTED_MAX);
+    }
+    if !listed.is_empty() {
+        text.push('\n');
+        text.push_str(&enclosures(&listed));
+    }
     // The lines above describe a cluster that has only the built-in class.
     if status.classes.len() > 1 {
         text.push('\n');
@@ -223,7 +222,16 @@ fn scrub_line(scrub: &Scrub) -> String {
 }
 
 /// Appends one line per metadata group, with its leader.
-fn leaders(text: &mut String, status: &Status) {
+fn leaders(text: &mut String, status: &Status, is_whole: bool) {
+    if !is_whole && status.groups.len() > LISTED_MAX {
+        let led = status
+            .groups
+            .iter()
+            .filter(|it| it.leader.is_some())
+            .count();
+        let summary = format!("{led} of {} have a leader", status.groups.len());
+        return line(text, "groups", &summary);
+    }
     for group in &status.groups {
         let leader = group
             .leader
@@ -549,21 +557,58 @@ pub(crate) fn usage(usage: &BucketUsage) -> String {
     ])
 }
 
-/// Formats rows as left-aligned columns, two spaces apart, without borders or wrapping. Control
-/// characters are escaped.
+/// Formats rows as left-aligned columns, two spaces apart, without borders. Control characters are
+/// escaped. On a terminal, the table fits its width.
 pub fn table(rows: &[Vec<String>]) -> String {
-    let mut table = Table::new();
-    let rows = rows
-        .iter()
-        .map(|row| row.iter().map(|cell| printable(cell)));
-    table.load_preset(presets::NOTHING).add_rows(rows);
-    for column in table.column_iter_mut() {
-        column.set_padding((0, 2));
+    // The harness of unit tests may run on a terminal.
+    let size = console::Term::stdout()
+        .size_checked()
+        .filter(|_| !cfg!(test));
+    table_within(rows, size.map(|(_, width)| width))
+}
+
+/// Columns that do not fit continue in further tables, each of which repeats the first column.
+fn table_within(rows: &[Vec<String>], width: Option<u16>) -> String {
+    let part = |columns: &[usize]| {
+        let cells = |row: &Vec<String>| {
+            let cells = columns.iter().filter_map(|column| row.get(*column));
+            Vec::from_iter(cells.map(|cell| printable(cell)))
+        };
+        let mut table = Table::new();
+        table
+            .load_preset(presets::NOTHING)
+            .add_rows(rows.iter().map(cells));
+        for column in table.column_iter_mut() {
+            column.set_padding((0, 2));
+        }
+        table
+    };
+    let text = |mut table: Table| {
+        if let Some(width) = width {
+            let table = table.set_width(width);
+            table.set_content_arrangement(ContentArrangement::Dynamic);
+        }
+        String::from_iter(table.lines().map(|line| format!("{}\n", line.trim_end())))
+    };
+    let all = Vec::from_iter(0..rows.iter().map(Vec::len).max().unwrap_or(0));
+    let whole = part(&all);
+    let Some(room) = width.map(usize::from) else {
+        return text(whole);
+    };
+    let widths = whole.column_max_content_widths();
+    let needs = |columns: &[usize]| -> usize {
+        columns.iter().map(|it| usize::from(widths[*it]) + 2).sum()
+    };
+    let mut parts = vec![vec![0]];
+    for column in all.into_iter().skip(1) {
+        match parts.last_mut() {
+            Some(last) if last.len() == 1 || needs(last) + needs(&[column]) <= room => {
+                last.push(column);
+            }
+            _ => parts.push(vec![0, column]),
+        }
     }
-    table
-        .lines()
-        .map(|line| format!("{}\n", line.trim_end()))
-        .collect()
+    Vec::from_iter(parts.iter().map(|columns| text(part(columns)))).join("\n")
 }
 
 #[cfg(test)]
@@ -587,6 +632,22 @@ mod tests {
             "A     LONG\nword  x\n"
         );
         assert_eq!(table(&[row(["é", ""]), row(["ab", "x"])]), "é\nab  x\n");
+    }
+
+    #[test]
+    fn a_table_fits_any_terminal_and_keeps_every_cell() {
+        let row = |name: char| Vec::from_iter((0..19).map(|it| format!("{name}{it:02}-cell")));
+        let mut rows = [row('a'), row('b')];
+        rows[1][7] = "a long text ".repeat(20);
+        for width in [40, 80, 132] {
+            let text = table_within(&rows, Some(width));
+            assert!(
+                text.lines().all(|line| line.len() <= width.into()),
+                "{text}"
+            );
+            assert!(rows[0].iter().all(|cell| text.contains(cell)), "{text}");
+            assert_eq!(text.matches("long").count(), 20);
+        }
     }
 
     #[test]
@@ -615,7 +676,7 @@ mod tests {
             degraded.volumes.in_doubt,
         ) = (2, 3);
         degraded.drives.by_state = [("healthy".into(), 4), ("unreachable".into(), 2)].into();
-        let text = status(&degraded);
+        let text = status(&degraded, false);
         for line in [
             "6 (4 healthy, 2 unreachable)",
             "0 more lost shards per volume (2 when healthy), 1 more lost metadata replicas",
@@ -628,7 +689,7 @@ mod tests {
 
     #[test]
     fn a_status_without_metadata_shows_the_reasons_and_invents_nothing() {
-        let text = status(&unknown("it is away", &[]));
+        let text = status(&unknown("it is away", &[]), false);
         assert!(
             text.contains("NOT HEALTHY") && text.contains("it is away"),
             "{text}"

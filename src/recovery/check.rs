@@ -64,16 +64,17 @@ struct Findings {
 }
 
 impl Findings {
-    fn describe(&self) -> Option<String> {
+    /// The problem, and its continuation with the names of objects.
+    fn describe(&self) -> Option<(String, String)> {
         (self.unreadable > 0).then(|| {
             let names: Vec<String> = self.names.iter().map(|one| format!("{one:?}")).collect();
-            format!(
-                "the restore left {} unreadable, such as {}: `enfilade meta restore status --gone` \
-                 lists them; run `enfilade tier recover` for each tier, and delete or upload again \
-                 only what stays listed",
-                counted(self.unreadable, "object version", "object versions"),
+            let count = counted(self.unreadable, "object version", "object versions");
+            let detail = format!(
+                ", such as {}: `enfilade meta restore status --gone` lists them; run `enfilade \
+                 tier recover` for each tier, and delete or upload again only what stays listed",
                 names.join(", ")
-            )
+            );
+            (format!("the restore left {count} unreadable"), detail)
         })
     }
 }
@@ -114,8 +115,8 @@ pub fn is_in_doubt(documents: &Documents, view: &RootView) -> bool {
         && Check::load(documents, view).last != Some(Findings::default())
 }
 
-/// The reason for the status, if the restore has left versions unreadable.
-pub fn reason(documents: &Documents, view: &RootView) -> Option<String> {
+/// The problem for the status and its detail, if the restore has left versions unreadable.
+pub fn reason(documents: &Documents, view: &RootView) -> Option<(String, String)> {
     let Check { last, running, .. } = Check::load(documents, view);
     last.or(running.map(|(_, findings)| findings))?.describe()
 }
@@ -347,7 +348,10 @@ pub async fn settle(services: &Services, bucket: BucketId, prefix: &str) -> Resu
         checked.unwrap_or(Ok(()))?;
     }
     let key = jobs::shortfall_key(bucket, prefix);
-    let edit = match findings.describe() {
+    let edit = match findings
+        .describe()
+        .map(|(problem, detail)| problem + &detail)
+    {
         Some(text) => DocumentEdit::put(key, text),
         None if documents.get(&key).is_some() => DocumentEdit::delete(key),
         None => return Ok(()),

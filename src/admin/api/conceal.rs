@@ -9,9 +9,13 @@ use serde_json::Value;
 use super::auth::{RESOURCE_PREFIX, condition_keys};
 use super::error::AdminError;
 use super::extract::Json;
+use crate::model::health::remove_details;
 
 /// Replaces a text that can quote a key.
 const HIDDEN: &str = "(hidden: it can name an object, which needs admin:Write)";
+
+/// The field of a status whose details are hidden, in its texts too.
+const FINDINGS: &str = "findings";
 
 /// The fields, at any depth, that the response to a request must not show.
 pub(super) fn fields(parts: &Parts, resource: &str) -> &'static [&'static str] {
@@ -26,7 +30,7 @@ pub(super) fn fields(parts: &Parts, resource: &str) -> &'static [&'static str] {
             "catalog_fault",
             "waiting",
         ],
-        "groups" | "status" => &["range", "reasons", "warnings"],
+        "groups" | "status" => &["range", FINDINGS],
         _ => return &[],
     };
     let request = Request {
@@ -49,6 +53,9 @@ pub(super) async fn apply(response: Response, fields: &[&str]) -> Response {
     let Some(mut body) = bytes.ok().and_then(|it| serde_json::from_slice(&it).ok()) else {
         return AdminError::internal("the response is not JSON").into_response();
     };
+    if fields.contains(&FINDINGS) {
+        remove_details(&mut body);
+    }
     hide(&mut body, fields, "");
     Json(body).into_response()
 }
@@ -66,15 +73,8 @@ fn hide(value: &mut Value, fields: &[&str], name: &str) {
             ("range", Some((bucket, key))) if !key.is_empty() => *text = format!("{bucket}/..."),
             ("range", _) => {}
             ("subject", _) => {
-                cut(text, "", "/");
-                cut(text, "", " where ");
-            }
-            // The warnings of a job quote its expression.
-            ("reasons" | "warnings", _) if !fields.contains(&"subject") => {
-                cut(text, " unreadable", ", such as ");
-                if !text.starts_with("Vault ") {
-                    cut(text, " is failing", ": ");
-                }
+                cut(text, "/");
+                cut(text, " where ");
             }
             _ => HIDDEN.clone_into(text),
         },
@@ -82,11 +82,9 @@ fn hide(value: &mut Value, fields: &[&str], name: &str) {
     }
 }
 
-/// Ends a text with `last`, if `next` follows that.
-fn cut(text: &mut String, last: &str, next: &str) {
-    if let Some(at) = text.find(&format!("{last}{next}")) {
-        text.truncate(at + last.len());
-    }
+/// Ends a text before `next`.
+fn cut(text: &mut String, next: &str) {
+    text.truncate(text.find(next).unwrap_or(text.len()));
 }
 
 #[cfg(test)]
@@ -113,13 +111,10 @@ mod tests {
     fn a_text_ends_before_it_can_quote_a_key() {
         let mut body = json!({
             "subject": ["staff/z", "staff where key = 'a/z'", "staff to COLD"],
-            "warnings": ["tier COLD is failing: PUT staff/z: 403", "Vault is failing: sealed"],
         });
         hide(&mut body, &["subject"], "");
-        hide(&mut body, &["warnings"], "");
         let expected = json!({
             "subject": ["staff", "staff", "staff to COLD"],
-            "warnings": ["tier COLD is failing", "Vault is failing: sealed"],
         });
         assert_eq!(body, expected);
     }

@@ -4,12 +4,12 @@ mod hosts;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use enfilade_host::plural::counted;
-
 pub use self::hosts::{devices, host};
 use crate::model::doctor::Severity::{Failure, Warning};
 use crate::model::doctor::{Diagnosis, Examination, Finding, Severity};
+use crate::model::health::ClientService;
 use crate::model::{Drive, LocalReport, Status};
+use crate::status::codes::{self, Code};
 use crate::status::duration;
 
 /// A clock that is this far from the median is not synchronized.
@@ -199,36 +199,22 @@ fn faulty_drives(findings: &mut Findings, drives: &[Drive], observations: &[Obse
     }
 }
 
-/// Reports what clients cannot read or write.
+/// Reports the failures of the status that stop clients, or that are events. The checks of `doctor`
+/// itself cover nodes, drives, ports, clocks and keys.
 fn data(findings: &mut Findings, status: &Status) {
-    let advice = "see `enfilade status`; bring drives and enclosures back, or add some";
-    let salvage = "check cables and controllers, and bring absent drives back; `enfilade status` \
-                   names the objects";
-    let volumes = [
-        (status.volumes.unreadable, "unreadable", advice),
-        (
-            status.volumes.partly_unreadable,
-            "partly unreadable",
-            salvage,
-        ),
-    ];
-    for (count, state, advice) in volumes.into_iter().filter(|(count, ..)| *count > 0) {
-        let subject = counted(count, "volume is", "volumes are");
-        findings.add(
-            (Failure, "devices"),
-            "the cluster",
-            format!("{subject} {state}"),
-            advice,
-        );
-    }
-    for class in status
-        .classes
-        .iter()
-        .filter(|one| !one.writable && !one.removed)
-    {
-        let cause = class.problems.first().map_or("", String::as_str);
-        let problem = format!("class {} {cause}", class.name);
-        findings.add((Failure, "devices"), "the cluster", problem, advice);
+    let is_reported = |code: &&Code| {
+        let stops_clients = code.clients != ClientService::default();
+        code.severity == Failure && (stops_clients || code.end.is_some())
+    };
+    for found in status.findings.iter().filter(|it| !it.is(codes::KEY_LOST)) {
+        if Code::named(&found.code).filter(is_reported).is_some() {
+            let subject = match found.subject.as_str() {
+                "cluster" => "the cluster",
+                other => other,
+            };
+            let advice = format!("{} Run `{}`", found.impact, found.command);
+            findings.add((Failure, "devices"), subject, &found.problem, advice);
+        }
     }
 }
 

@@ -5,6 +5,7 @@ mod changes;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeSet;
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
@@ -20,9 +21,10 @@ use tokio::sync::Mutex;
 use self::changes::Snapshot;
 use crate::api::routes::Admin;
 use crate::model::Status;
+use crate::model::doctor::Severity;
 use crate::model::events::EventSeverity::{Error, Info, Warning};
 use crate::model::events::{Event, EventQuery, EventSeverity};
-use crate::status::weakened;
+use crate::status::codes::Code;
 
 /// The older file and the current one. Each has a line of JSON for each event.
 const FILES: [&str; 2] = ["events.1.jsonl", "events.jsonl"];
@@ -151,7 +153,7 @@ fn append(folder: &Path, events: &[Event]) -> io::Result<()> {
 /// Records the changes of the cluster. Enclosures without a root replica leave that to the others.
 pub(crate) async fn follow(admin: Weak<Admin>, env: Env) {
     let (mut last, mut had_quorum) = (None::<Snapshot>, None);
-    let mut had_weakened = false;
+    let mut open = BTreeSet::new();
     loop {
         env.clock.sleep(PERIOD).await;
         let Some(admin) = admin.upgrade() else {
@@ -174,11 +176,11 @@ pub(crate) async fn follow(admin: Weak<Admin>, env: Env) {
             }
             last = Some(new);
         }
-        // The root state lacks the sealed volumes. Its leader counts them for the status.
-        if let Some(status) = admin.monitor.status()
-            && let Some(event) = weakening(&mut had_weakened, &status, env.clock.wall_ms())
-        {
-            log.append(vec![event]).await;
+        // The root state lacks the sealed volumes and the remotes. Its leader has the status.
+        let status = admin.monitor.status();
+        let events = status.map(|it| of_findings(&mut open, &it, env.clock.wall_ms()));
+        if let Some(events) = events.filter(|events| !events.is_empty()) {
+            log.append(events).await;
         }
         let has_quorum = admin.monitor.is_confirmed();
         match (
@@ -198,23 +200,42 @@ pub(crate) async fn follow(admin: Weak<Admin>, env: Env) {
     }
 }
 
-/// The event of the first weakened volume, or of the last one's recovery. Updates `had_weakened`.
-fn weakening(had_weakened: &mut bool, status: &Status, time_ms: u64) -> Option<Event> {
-    let count = status.volumes.weakened;
-    if !status.metadata || *had_weakened == (count > 0) {
-        return None;
+/// The events of the findings that have begun or ended. `open` has their codes and subjects.
+fn of_findings(
+    open: &mut BTreeSet<(&'static str, String)>,
+    status: &Status,
+    time_ms: u64,
+) -> Vec<Event> {
+    // Without the metadata service, an absent finding has not ended.
+    if !status.metadata {
+        return Vec::new();
     }
-    *had_weakened = count > 0;
-    let (severity, message) = match count {
-        0 => (Info, "the cluster has no more weakened volumes".to_owned()),
-        _ => (Warning, weakened::describe(count)),
-    };
-    Some(Event {
+    let event = |severity, subject: &str, message| Event {
         time_ms,
         severity,
-        subject: "cluster".to_owned(),
+        subject: subject.to_owned(),
         message,
-    })
+    };
+    let mut ended = std::mem::take(open);
+    let mut events = Vec::new();
+    for finding in &status.findings {
+        let Some(code) = Code::named(&finding.code).filter(|code| code.end.is_some()) else {
+            continue;
+        };
+        let key = (code.name, finding.subject.clone());
+        if open.insert(key.clone()) && !ended.remove(&key) {
+            let is_failure = finding.severity == Severity::Failure;
+            let severity = if is_failure { Error } else { Warning };
+            events.push(event(severity, &finding.subject, finding.problem.clone()));
+        }
+    }
+    for (name, subject) in ended {
+        let end = Code::named(name).and_then(|code| code.end);
+        let article = if subject == "cluster" { "the " } else { "" };
+        let message = format!("{article}{subject} {}", end.unwrap_or_default());
+        events.push(event(Info, &subject, message));
+    }
+    events
 }
 
 /// Merges the histories of processes, and keeps the newest `limit` events. What several have seen

@@ -114,19 +114,29 @@ fn a_subject_is_the_same_whatever_a_process_knows_of_it() {
 }
 
 #[test]
-fn weakened_volumes_are_an_event_also_at_the_first_look_and_an_outage_does_not_end_it() {
-    let mut had_weakened = false;
-    let mut look = |metadata, weakened| {
-        let mut status = Status {
-            metadata,
-            ..Status::default()
+fn a_finding_is_an_event_also_at_the_first_look_and_an_outage_does_not_end_it() {
+    for code in crate::status::codes::ALL {
+        let mut open = BTreeSet::new();
+        let mut look = |metadata, count: usize| {
+            let mut status = Status {
+                metadata,
+                ..Status::default()
+            };
+            let finding = code.found(format!("{count} are at fault"));
+            status.findings = vec![finding.with_detail("a/secret".to_owned()); count];
+            let events = of_findings(&mut open, &status, 0);
+            assert!(events.iter().all(|it| !it.message.contains("secret")));
+            Vec::from_iter(events.iter().map(|event| event.severity))
         };
-        status.volumes.weakened = weakened;
-        weakening(&mut had_weakened, &status, 0).map(|event| event.severity)
-    };
-    assert_eq!(look(true, 3), Some(Warning));
-    assert_eq!(look(true, 2), None);
-    assert_eq!(look(false, 0), None);
-    assert_eq!(look(true, 0), Some(Info));
-    assert_eq!(look(true, 0), None);
+        let is_failure = code.severity == Severity::Failure;
+        let logged = |severity| Vec::from_iter(code.end.map(|_| severity));
+        assert_eq!(
+            look(true, 3),
+            logged(if is_failure { Error } else { Warning })
+        );
+        assert_eq!(look(true, 2), []);
+        assert_eq!(look(false, 0), []);
+        assert_eq!(look(true, 0), logged(Info));
+        assert_eq!(look(true, 0), []);
+    }
 }

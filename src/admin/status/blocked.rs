@@ -10,20 +10,20 @@ use enfilade_placement::choose::Fill;
 use enfilade_placement::liveness::{Observations, Settings, avalanche_limit, judge};
 use enfilade_placement::{Drive, DriveId, DriveState, EnclosureState, Topology, VolumeKind};
 
-use super::Facts;
+use super::{Facts, codes};
 use crate::model::{self, Blocked, BlockedCause};
 
-/// Adds the blocked repairs to the reasons of a status, and a blocked drain to its warnings.
+/// Adds the blocked repairs and a blocked drain to a status.
 pub(super) fn report(facts: &Facts, status: &mut model::Status) {
     status.missing.blocked = repairs(facts);
-    let blocked = status.missing.blocked.iter();
-    status.reasons.extend(blocked.map(Blocked::sentence));
+    let blocked = Vec::from_iter(status.missing.blocked.iter().map(Blocked::sentence));
+    status.add(codes::REPAIR_BLOCKED, blocked);
     if status.missing.shards == 0
         && let Some(drain) = unplaced(facts)
     {
         let shards = counted(drain.shards, "shard", "shards");
         let text = format!("{shards} of draining drives cannot move: {}", drain.detail);
-        status.warnings.push(text);
+        status.add(codes::DRAIN_BLOCKED, [text]);
     }
 }
 

@@ -321,26 +321,31 @@ impl<'a> ClassReview<'a> {
         let takes_writes =
             |class: &&ClassInfo| !class.removed && (class.default || class.name != STANDARD);
         for class in list.classes.iter().filter(takes_writes) {
-            let problems = class.problems.iter();
-            let mut problems = problems.map(|problem| format!("class {} {problem}", class.name));
+            let subject = format!("class {}", class.name);
+            let mut problems = class.problems.iter().map(|it| format!("{subject} {it}"));
             let unwritable = (!class.writable).then(|| problems.next()).flatten();
             // Another reason covers the space of the whole cluster.
             if !class.default || class.drives < default.profile.ack_floor() {
-                status.reasons.extend(unwritable);
+                let finding = |it| super::codes::CLASS_UNWRITABLE.of(&subject, it);
+                status.findings.extend(unwritable.map(finding));
             }
             if class.name != STANDARD || !self.catalog.standard().intent.is_empty() {
-                status.warnings.extend(problems);
+                let finding = |it| super::codes::CLASS_BELOW_INTENT.of(&subject, it);
+                status.findings.extend(problems.map(finding));
             }
         }
         for pool in self.catalog.pools() {
             let (label, bytes) = (&pool.label, self.misplaced_bytes(pool.id));
-            status.warnings.extend((bytes > 0).then(|| {
-                format!(
-                    "up to {} of the data of pool {label} is on drives without that label: it \
+            status.add(
+                super::codes::POOL_MISPLACED,
+                (bytes > 0).then(|| {
+                    format!(
+                        "up to {} of the data of pool {label} is on drives without that label: it \
                      moves once the pool has enough space and enclosures",
-                    ByteSize::bytes(bytes)
-                )
-            }));
+                        ByteSize::bytes(bytes)
+                    )
+                }),
+            );
         }
         (status.classes, status.class_suggestions) = (list.classes, list.suggestions);
     }

@@ -4,6 +4,7 @@ use enfilade_host::version::{VERSION, commit};
 use prometheus::proto::MetricFamily;
 use prometheus::{GaugeVec, Opts, Registry};
 
+use super::{codes, word};
 use crate::model::classes::ClassInfo;
 use crate::model::{BlockedCause, Status};
 
@@ -30,6 +31,7 @@ pub(crate) fn gather(
             "1 while the cluster is healthy",
             f64::from(u8::from(status.healthy)),
         )?;
+        findings(&gauges, status)?;
         ports(&gauges, status)?;
         if status.metadata {
             gauges.one(
@@ -43,6 +45,21 @@ pub(crate) fn gather(
         }
     }
     Ok(gauges.0.gather())
+}
+
+/// Every code has a series, so that an absent one means missing data.
+fn findings(gauges: &Gauges, status: &Status) -> prometheus::Result<()> {
+    let family = gauges.family(
+        "enfilade_admin_findings",
+        "Findings of the status, by their code",
+        &["code", "severity"],
+    )?;
+    for code in codes::ALL {
+        let count = status.findings.iter().filter(|it| it.is(*code)).count();
+        let labels = [code.name, &word(code.severity)];
+        family.with_label_values(&labels).set(count as f64);
+    }
+    Ok(())
 }
 
 fn ports(gauges: &Gauges, status: &Status) -> prometheus::Result<()> {

@@ -10,7 +10,10 @@ use futures::StreamExt as _;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::time::timeout;
 
+use super::codes;
+use super::verdict::enclosure_subject;
 use crate::model::UnreachablePort;
+use crate::model::health::HealthFinding;
 
 /// Long enough for one retransmission of a lost SYN, which comes after a second.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(1500);
@@ -86,8 +89,14 @@ pub async fn exchange(address: &str) -> Result<(), String> {
     }
 }
 
-/// The reason for `status`.
-pub(crate) fn reason(failed: &UnreachablePort) -> String {
+/// The finding for `status`.
+pub(crate) fn finding(failed: &UnreachablePort) -> HealthFinding {
+    let subject = enclosure_subject(failed.enclosure);
+    let finding = codes::PORT_UNREACHABLE.of(&subject, reason(failed));
+    finding.perhaps_due_to(subject)
+}
+
+fn reason(failed: &UnreachablePort) -> String {
     let from = failed
         .from
         .map_or("this process".to_owned(), |id| format!("enclosure {id}"));

@@ -15,7 +15,8 @@ use enfilade_placement::{BlobId, Volume};
 use futures::future::join_all;
 use tokio::time::timeout;
 
-use super::Facts;
+use super::{Facts, codes};
+use crate::model::health::HealthFinding;
 use enfilade_recovery::inventory::Inventory;
 
 /// The most blobs whose objects are named.
@@ -29,8 +30,8 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 
 const ON_TIER: &str = "also on a tier";
 
-/// The reason for the status, unless no member names such an object.
-pub(crate) async fn reason(inventory: &Inventory, facts: &Facts) -> Option<String> {
+/// The finding for the status, unless no member names such an object.
+pub(crate) async fn finding(inventory: &Inventory, facts: &Facts) -> Option<HealthFinding> {
     let blobs = facts.ledger_volumes.iter().flat_map(|volume| {
         let blobs = unreadable_blobs(&facts.view.topology, volume, &facts.ledger);
         blobs.into_iter().map(move |blob| (volume, blob))
@@ -48,7 +49,8 @@ pub(crate) async fn reason(inventory: &Inventory, facts: &Facts) -> Option<Strin
         false => String::new(),
     };
     let names = Vec::from_iter(names.into_iter().map(|(name, _)| name)).join(", ");
-    (!names.is_empty()).then(|| format!("objects are unreadable, such as {names}{advice}"))
+    let finding = codes::OBJECTS_UNREADABLE.found("objects are unreadable".to_owned());
+    (!names.is_empty()).then(|| finding.with_detail(format!(", such as {names}{advice}")))
 }
 
 /// The key and the version that a blob belongs to, and whether a tier has a copy. The key alone

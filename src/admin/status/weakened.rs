@@ -3,8 +3,9 @@
 use enfilade_host::plural::counted;
 use enfilade_placement::plan::Exposure;
 
-use super::Facts;
+use super::{Facts, codes};
 use crate::model::Volumes;
+use crate::model::health::HealthFinding;
 
 /// Counts the weakened volumes. Failed hardware sets the standard until an operator drains or
 /// removes it, so that a repair onto fewer enclosures is reported.
@@ -30,7 +31,7 @@ pub(super) fn count(facts: &Facts) -> usize {
 }
 
 /// The warnings about the spread of volumes. A widened class shares enclosures by design.
-pub(super) fn warnings(volumes: &Volumes, facts: &Facts) -> Vec<String> {
+pub(super) fn warnings(volumes: &Volumes, facts: &Facts) -> Vec<HealthFinding> {
     let mut warnings = Vec::new();
     let catalog = facts.catalog().filter(|it| it.is_superseded(it.standard()));
     let widened = catalog.and_then(|it| facts.tally.kinds.get(&it.default_class().kind()));
@@ -38,18 +39,16 @@ pub(super) fn warnings(volumes: &Volumes, facts: &Facts) -> Vec<String> {
     let violations = volumes.violations.saturating_sub(intended);
     if violations > 0 {
         let subject = counted(violations, "volume spans", "volumes span");
-        warnings.push(format!(
-            "{subject} fewer failure domains than the profile requires"
-        ));
+        let problem = format!("{subject} fewer failure domains than the profile requires");
+        warnings.push(codes::VOLUMES_NARROW.found(problem));
     }
     if volumes.weakened > 0 {
-        warnings.push(describe(volumes.weakened));
+        warnings.push(codes::VOLUMES_WEAKENED.found(describe(volumes.weakened)));
     }
     warnings
 }
 
-/// The text of the warning and of the event.
-pub(crate) fn describe(count: usize) -> String {
+pub(super) fn describe(count: usize) -> String {
     format!(
         "the cluster has weakened volumes: {} more members in one enclosure or chain than the \
          hardware requires. They are spread again when other enclosures have room; if `enfilade \

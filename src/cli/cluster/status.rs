@@ -18,6 +18,9 @@ pub struct StatusArgs {
     /// Exits with status 1 unless the cluster is healthy.
     #[arg(long)]
     pub check: bool,
+    /// Lists every finding, enclosure and partition, not only the causes and the faulty ones.
+    #[arg(long)]
+    pub all: bool,
     #[command(flatten)]
     pub admin: AdminArgs,
 }
@@ -29,7 +32,7 @@ pub(crate) async fn run(args: &StatusArgs) -> Result<()> {
     let status: model::Status = asked.with_context(|| {
         format!("request to the admin API at {url} timed out: try another node with --admin")
     })??;
-    print(&args.admin, &status, || render::status(&status))?;
+    print(&args.admin, &status, || render::status(&status, args.all))?;
     ensure!(status.healthy || !args.check, "the cluster is not healthy");
     Ok(())
 }

@@ -130,9 +130,8 @@ fn journal(flags: &[&str]) -> String {
         .unwrap_or_default()
 }
 
-/// Removes what quotes keys: the ranges of partitions, the errors of remotes, and examples.
+/// Removes what quotes keys: the ranges of partitions, and the details of findings.
 fn redact_status(status: &mut Value) {
-    const FAILING: &str = " is failing";
     let groups = status.get_mut("groups").and_then(Value::as_array_mut);
     for group in groups
         .into_iter()
@@ -141,18 +140,7 @@ fn redact_status(status: &mut Value) {
     {
         group.remove("range");
     }
-    for list in ["reasons", "warnings"] {
-        let texts = status.get_mut(list).and_then(Value::as_array_mut);
-        for text in texts.into_iter().flatten() {
-            for (mark, kept) in [(FAILING, FAILING.len()), (", such as ", 0)] {
-                if let Value::String(text) = text
-                    && let Some(start) = text.find(mark)
-                {
-                    text.truncate(start + kept);
-                }
-            }
-        }
-    }
+    enfilade_admin::model::health::remove_details(status);
 }
 
 /// The time, level, target and message of a log line, and its identifiers. The message ends at the
@@ -207,16 +195,18 @@ mod tests {
         assert_eq!(redact_line("  0: secret in a backtrace"), None);
         let mut status = json!({
             "groups": [{"id": 1, "range": ["a/secret", ""]}],
-            "warnings": ["tier cold is failing: PUT a/secret"],
-            "reasons": ["the restore left 1 unreadable, such as a/secret is failing"],
+            "findings": [{"severity": "warning", "problem": "it fails", "detail": ": a/secret"}],
+            "warnings": ["it fails: a/secret"],
+            "reasons": [],
         });
         redact_status(&mut status);
         assert_eq!(
             status,
             json!({
                 "groups": [{"id": 1}],
-                "warnings": ["tier cold is failing"],
-                "reasons": ["the restore left 1 unreadable"],
+                "findings": [{"severity": "warning", "problem": "it fails", "detail": null}],
+                "warnings": ["it fails"],
+                "reasons": [],
             })
         );
     }

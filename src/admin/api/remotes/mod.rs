@@ -15,7 +15,7 @@ use enfilade_core::env::Env;
 use enfilade_gateway::remotes::{self, Remote, RemoteKind};
 
 pub(super) use self::registration::{check_storage_class_name, seal_urls};
-pub(crate) use self::report::warnings;
+pub(crate) use self::report::findings;
 use super::error::AdminError;
 use super::extract::{Cluster, Json, Param};
 use super::table::Access::{Read, Write};

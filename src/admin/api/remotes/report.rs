@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use enfilade_core::api::document::Documents;
 use enfilade_core::api::residency::RemoteId;
-use enfilade_core::api::work::WorkStatus;
+use enfilade_core::api::work::{RemoteUsage, WorkStatus};
 use enfilade_gateway::jobs;
 use enfilade_gateway::remotes::{self, Remote, RemoteKind};
 use enfilade_host::plural::counted;
@@ -17,8 +17,9 @@ use super::{Collection, find, options};
 use crate::api::error::{AdminError, Reply};
 use crate::api::extract::{Cluster, Json};
 use crate::api::routes::Admin;
+use crate::model::health::HealthFinding;
 use crate::model::remotes::{RemoteJson, RemoteState};
-use crate::status::Facts;
+use crate::status::{Facts, codes};
 
 /// With 32 checks at a time, 256 silent remotes take 48 s, within the CLI's timeout.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(6);
@@ -124,49 +125,87 @@ pub(super) fn queued(partitions: &[WorkStatus], id: RemoteId) -> u64 {
     ours.map(|status| status.len).sum()
 }
 
-/// The warnings of `status`. They come from the gateways' checks, so no remote is contacted.
-pub(crate) async fn warnings(admin: &Admin, facts: &Facts, documents: &Documents) -> Vec<String> {
+/// The findings of `status`. They come from the gateways' checks, so no remote is contacted.
+pub(crate) async fn findings(
+    admin: &Admin,
+    facts: &Facts,
+    documents: &Documents,
+) -> Vec<HealthFinding> {
     let all = remotes::all(documents);
-    let (mut usage, mut warnings) = (BTreeMap::new(), Vec::new());
+    let (mut usage, mut found) = (BTreeMap::new(), Vec::new());
     if let Some(metadata) = admin.metadata.get().filter(|_| !all.is_empty())
         && let Ok(Ok(partitions)) = timeout(CHECK_TIMEOUT, metadata.work().status()).await
     {
         usage = remotes::usage(&partitions);
-        let failing = jobs::failing_queues(documents, &partitions).into_iter();
-        warnings.extend(failing.map(|(job, count)| {
-            format!(
+        for (job, count) in jobs::failing_queues(documents, &partitions) {
+            let problem = format!(
                 "job {job} has set aside {} that failed; see `enfilade job entries {job}`",
                 counted(count, "entry", "entries")
-            )
-        }));
+            );
+            found.push(codes::JOB_ENTRIES_FAILING.of(format!("job {job}"), problem));
+        }
     }
     let mut faults = facts.inspection.remote_faults.clone();
     faults.extend(admin.remote_faults());
-    warnings.extend(faults.get(crate::api::routes::VAULT).map(|fault| {
-        format!(
+    found.extend(faults.get(crate::api::routes::VAULT).map(|fault| {
+        let problem = format!(
             "Vault is failing: {fault}; objects with its keys are unavailable until it is \
              unsealed and accepts the token"
-        )
+        );
+        codes::VAULT_FAILING.of("Vault", problem)
     }));
     for remote in &all {
-        let Remote { name, kind, .. } = remote;
-        if let Some(fault) = faults.get(name) {
-            warnings.push(format!("{kind} {name} is failing: {fault}"));
-        }
-        if *kind == RemoteKind::Tier && !remote.is_owned(&facts.view, documents) {
-            warnings.push(format!(
-                "tier {name} is read-only, because it belongs to {}; see `enfilade tier claim \
-                 --help`",
-                remote.owner
-            ));
-        }
-        if let Some(usage) = usage.get(&remote.id).filter(|usage| usage.damaged > 0) {
-            warnings.push(format!(
-                "tier {name} has {} missing or changed copies; run `enfilade tier audit {name} \
-                 --repair`",
-                usage.damaged
-            ));
-        }
+        let is_foreign =
+            remote.kind == RemoteKind::Tier && !remote.is_owned(&facts.view, documents);
+        let usage = usage.get(&remote.id).copied().unwrap_or_default();
+        found.extend(of_remote(
+            remote,
+            faults.get(&remote.name),
+            usage,
+            is_foreign,
+        ));
     }
-    warnings
+    found
+}
+
+fn of_remote(
+    remote: &Remote,
+    fault: Option<&String>,
+    usage: RemoteUsage,
+    is_foreign: bool,
+) -> Vec<HealthFinding> {
+    let Remote { name, kind, .. } = remote;
+    let subject = format!("{kind} {name}");
+    let mut found = Vec::new();
+    if let Some(fault) = fault {
+        let failing = codes::REMOTE_FAILING.of(&subject, format!("{subject} is failing"));
+        found.push(failing.with_detail(format!(": {fault}")));
+        if let Ok(count @ 1..) = u64::try_from(usage.migrated + usage.sources) {
+            let versions = counted(count, "object version", "object versions");
+            let problem = format!("{subject} is unreachable, and has the data of {versions}");
+            found.push(codes::ONLY_COPIES_UNREACHABLE.of(&subject, problem));
+        }
+        let command = if *kind == RemoteKind::Tier {
+            "tier"
+        } else {
+            "remote"
+        };
+        (found.iter_mut()).for_each(|it| it.command = format!("enfilade {command} list"));
+    }
+    if is_foreign {
+        let problem = format!(
+            "tier {name} is read-only, because it belongs to {}; see `enfilade tier claim --help`",
+            remote.owner
+        );
+        found.push(codes::TIER_READ_ONLY.of(&subject, problem));
+    }
+    if usage.damaged > 0 {
+        let problem = format!(
+            "tier {name} has {} missing or changed copies; run `enfilade tier audit {name} \
+             --repair`",
+            usage.damaged
+        );
+        found.push(codes::TIER_DAMAGED.of(&subject, problem));
+    }
+    found
 }

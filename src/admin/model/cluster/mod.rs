@@ -3,6 +3,7 @@
 pub mod directory;
 pub mod doctor;
 pub mod events;
+pub mod health;
 pub mod inline;
 pub mod jobs;
 pub mod join;

@@ -79,6 +79,7 @@ fn fast(enclosures: &[u128]) -> [DocumentEdit; 2] {
 fn status(facts: &Facts) -> model::Status {
     let mut status = model::Status::default();
     ClassReview::new(facts, &[]).unwrap().report(&mut status);
+    status.conclude();
     status
 }
 
