@@ -152,7 +152,8 @@ def test_a_stopped_node_is_named_and_its_host_tells_why_it_cannot_start(processe
     assert known["folder"] == str(path.parent / "drives/0")
 
     processes.admin("enclosure", "stop", "3")
-    [unwritable, silent] = failures(of_cluster(processes))
+    [exposed, unwritable, silent] = failures(of_cluster(processes))
+    assert "no redundancy left" in exposed["problem"]
     assert "class STANDARD cannot take writes" in unwritable["problem"]
     assert (silent["check"], silent["subjects"]) == ("nodes", ["enclosure 3"])
     listed = json.loads(processes.admin("drive", "list", "--json"))[2]
