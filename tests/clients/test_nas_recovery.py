@@ -198,8 +198,8 @@ def test_fio_verifies_stubs_while_each_enclosure_restarts(disk, tmp_path):
                 cluster.run(*job, "--rw=randread", "--verify_fatal=1", "--readonly")
             return rounds
 
-        # The low watermark leaves no room for a recall.
-        with volume.mounted("--low=1"), ThreadPoolExecutor(1) as pool:
+        # A scanner's reads recall nothing.
+        with volume.mounted("--scanner-uid=0"), ThreadPoolExecutor(1) as pool:
             cluster.run(*job)
             volume.run("migrate")
             rounds = pool.submit(verify)

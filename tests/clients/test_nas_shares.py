@@ -107,7 +107,7 @@ def test_one_read_over_nfs_recalls_nothing(server, s3, bucket, tmp_path):
         for size in (3, 40):
             s3.put_object(Bucket=bucket, Key=f"take-{size}", Body=(body := os.urandom(size * MIB)))
             cluster.wait_for((volume.path / f"take-{size}").exists)
-            url = f"nfs://127.0.0.1/take-{size}?version=4&nfsport={port}"
+            url = f"nfs://127.0.0.1//take-{size}?version=4&nfsport={port}"
             assert digest(["nfs-cat", url]) == hashlib.sha256(body).hexdigest()
         # Ganesha closes its files within this time.
         time.sleep(15)
@@ -127,7 +127,7 @@ def test_an_nfs_user_reads_nothing_that_an_acl_denies(server, bucket, tmp_path):
             (file := disk.path / "s/state dir/mount" / name).write_text(name)
             os.chown(file, 0, 1005)
             cluster.run("setfacl", "-m", acl, file)
-            url = f"nfs://127.0.0.1/{name}?version=4&nfsport={port}&uid=1005&gid=1005"
+            url = f"nfs://127.0.0.1//{name}?version=4&nfsport={port}&uid=1005&gid=1005"
             done = subprocess.run(["nfs-cat", url], capture_output=True, check=False)
             assert (done.stdout == name.encode()) == may_read, name
 
