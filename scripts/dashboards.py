@@ -33,6 +33,8 @@ class Panel:
     # The values from which a stat is orange and red.
     warning: float | None = None
     critical: float | None = None
+    # Whether it is orange and red below those values instead.
+    below: bool = False
 
 
 @dataclass
@@ -65,9 +67,14 @@ def restrict(query: str, selector: str = "") -> str:
 
 def stat_style(panel: Panel) -> tuple[Json, Json]:
     """Returns the field defaults and the options of a stat panel."""
-    limits = {"orange": panel.warning, "red": panel.critical}
-    steps: list[Json] = [{"color": c, "value": at} for c, at in limits.items() if at is not None]
-    base = {"color": "green" if steps else "text", "value": None}
+    limits = [("green", 0.0), ("orange", panel.warning), ("red", panel.critical)]
+    limits = [(color, at) for color, at in limits if at is not None]
+    if panel.below:
+        starts = [0.0, *(at for _, at in reversed(limits[1:]))]
+        limits = [(color, at) for (color, _), at in zip(reversed(limits), starts, strict=True)]
+    steps: list[Json] = [{"color": color, "value": at} for color, at in limits if len(limits) > 1]
+    # Grafana gives missing data the colour of the base.
+    base = {"color": "#6e7079" if steps else "text", "value": None}
     defaults = {"thresholds": {"mode": "absolute", "steps": [base, *steps]}}
     options = {
         "colorMode": "background" if steps else "none",

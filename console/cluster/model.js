@@ -13,6 +13,8 @@ import { badge, prose } from "../lib/ui.js";
  * @typedef {{used: number, free: number, usable: number, reclaimable: number}} Space
  * @typedef {{id: number, closed: boolean, enclosures: number[]}} Chain
  * @typedef {{nines: number}} Durability
+ * @typedef {{bytes_per_day: number | null, days_until_full: number | null,
+ *   next_enclosure_bytes: number}} Growth
  * @typedef {{drives: number, enclosures: number, chain_cut: boolean}} Survival
  * @typedef {{bytes: number, enclosures: number[], remedy: string}} Stranded
  * @typedef {{drive: string | null, enclosure: number | null, shards: number}} Drain
@@ -31,6 +33,7 @@ import { badge, prose } from "../lib/ui.js";
  * @property {string} profile
  * @property {{m: number, f: number}} tolerance
  * @property {{m: number, f: number} | null} tolerance_left
+ * @property {Growth | null} [growth]
  * @property {Survival | null} [survives]
  * @property {Stranded | null} [stranded]
  * @property {StorageClass[]} [classes]

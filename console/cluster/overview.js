@@ -125,6 +125,15 @@ function strandedBanner({ bytes: size, enclosures, remedy }) {
 }
 
 /** @param {Status} status */
+function forecast({ growth }) {
+  if (!growth) return "";
+  const days = growth.days_until_full;
+  const known = growth.bytes_per_day === null ? "Too little history to forecast" : "Not growing";
+  const outlook = days === null ? known : `Full in ${plural(days, "day")}`;
+  return `. ${outlook}; one more enclosure adds ${bytes(growth.next_enclosure_bytes)}.`;
+}
+
+/** @param {Status} status */
 function statistics(status) {
   const { space, drives, enclosures } = status;
   const fill = fillOf(space);
@@ -135,7 +144,7 @@ function statistics(status) {
     statistic(
       "Free for objects",
       bytes(space?.usable),
-      `${bytes(space?.used)} used with parity (${percent(fill)})`,
+      `${bytes(space?.used)} used with parity (${percent(fill)})${forecast(status)}`,
       progress(fill, "Fill of the cluster", fillTone(fill)),
     ),
     statistic(

@@ -608,6 +608,19 @@ groups:
             entries.
           runbook_url: docs/operations/alerts.md#enfiladefragmentsnotrepaired
 
+      - alert: EnfiladeClusterFillingUp
+        expr: >-
+          min by (job) (enfilade_admin_days_until_full)
+          and on (job) (max by (job) (enfilade_admin_findings{code="filling_up"}) > 0)
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: "the cluster will be full in {{ $value }} days"
+          description: >-
+            `enfilade status` shows the growth, and the space that one more enclosure adds.
+          runbook_url: docs/operations/alerts.md#enfiladeclusterfillingup
+
       - alert: EnfiladeClusterFull
         expr: max by (job) (enfilade_admin_full) > 0
         labels:

@@ -254,6 +254,27 @@ tests:
         alertname: EnfiladeFragmentsNotRepaired
         exp_alerts: []
 
+  - name: EnfiladeClusterFillingUp fires and clears
+    interval: 1m
+    input_series:
+      - series: 'enfilade_admin_days_until_full{job="enfilade"}'
+        values: "20x70 200x5"
+      - series: 'enfilade_admin_findings{job="enfilade",code="filling_up",severity="warning"}'
+        values: "1x70 0x5"
+    alert_rule_test:
+      - eval_time: 65m
+        alertname: EnfiladeClusterFillingUp
+        exp_alerts:
+          - exp_labels: {severity: warning, job: enfilade}
+            exp_annotations:
+              summary: "the cluster will be full in 20 days"
+              description: >-
+                `enfilade status` shows the growth, and the space that one more enclosure adds.
+              runbook_url: docs/operations/alerts.md#enfiladeclusterfillingup
+      - eval_time: 72m
+        alertname: EnfiladeClusterFillingUp
+        exp_alerts: []
+
   - name: EnfiladeClusterFull fires and clears
     interval: 1m
     input_series:

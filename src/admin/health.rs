@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use enfilade_core::api::root::RootView;
+use enfilade_core::env::Env;
 use enfilade_gateway::tiering::rules::{self, Shortage};
 use enfilade_placement::Profile;
 use prometheus::proto::MetricFamily;
@@ -114,6 +115,9 @@ impl Admin {
             && status.volumes.partly_unreadable > 0
         {
             status.findings.extend(self.unreadable_objects(facts).await);
+        }
+        if let Ok(facts) = &facts {
+            status::growth::report(facts, Env::real().clock.wall_ms(), &mut status);
         }
         let overdue = backups.iter().flat_map(backups::Summary::warnings);
         status.add(codes::BACKUPS_FAILING, overdue);

@@ -18,7 +18,7 @@ use utoipa::ToSchema;
 
 pub use self::buckets::{bucket_settings, import, nas, replication, survey};
 pub use self::cluster::roles::{MetaDevice, RoleLevel, Upgrade};
-pub use self::cluster::{directory, doctor, events, health, inline, jobs, join, keyring};
+pub use self::cluster::{directory, doctor, events, growth, health, inline, jobs, join, keyring};
 pub use self::hardware::local::{
     FileSystem, LocalDoubt, LocalDrive, LocalQuery, LocalReport, Space, UnreachablePort,
 };
@@ -72,6 +72,9 @@ pub struct Status {
     /// The space of all drives that are present.
     #[serde(default)]
     pub space: Option<Space>,
+    /// When the usable space runs out.
+    #[serde(default)]
+    pub growth: Option<growth::Growth>,
     /// Whether writes to the default class are refused for lack of space.
     #[serde(default)]
     pub full: bool,

@@ -27,6 +27,9 @@ const STATUS_PERIOD: Duration = Duration::from_secs(10);
 /// The pause after a refresh is at least this many times its duration: it reads every volume.
 const PAUSE_FACTOR: u32 = 5;
 
+/// The capacity is not sampled for this time after a start, while nodes still measure their drives.
+const SETTLING: Duration = Duration::from_secs(15 * 60);
+
 /// The latest root state and status, refreshed by supervised background workers.
 pub(super) struct Monitor {
     env: Env,
@@ -142,6 +145,7 @@ fn worker<W>(
 
 async fn export(admin: Weak<Admin>, env: Env) {
     let mut due = Duration::ZERO;
+    let settled = env.clock.now() + SETTLING;
     loop {
         let began = env.clock.now();
         if let Some(admin) = admin.upgrade() {
@@ -149,8 +153,16 @@ async fn export(admin: Weak<Admin>, env: Env) {
                 admin.monitor.set_status(None);
                 due = Duration::ZERO;
             } else if began >= due {
-                admin.status().await;
+                let status = admin.status().await;
                 let took = env.clock.now().saturating_sub(began);
+                if began >= settled
+                    && let Err(error) = admin.record_capacity(&status, env.clock.wall_ms()).await
+                {
+                    tracing::warn!(
+                        error = format!("{error:#}"),
+                        "failed to record the capacity"
+                    );
+                }
                 due = began + STATUS_PERIOD.max(took * PAUSE_FACTOR);
             }
         }

@@ -10,6 +10,7 @@ pub(super) mod drives;
 pub mod durability;
 mod findings;
 pub(super) mod gather;
+pub(crate) mod growth;
 pub(super) mod inspect;
 pub(super) mod metrics;
 pub mod ports;

@@ -47,6 +47,8 @@ MAY_BE_EMPTY = {
     ("chains", "Rejected requests"),
     ("growth", "Time left"),
     ("metadata", "Stopped replicas"),
+    # A forecast needs three days.
+    ("overview", "Days until full"),
     # The drives of the fixtures are folders, which have no identity or health.
     ("drives", "Predicted failures"),
     ("drives", "Highest wear"),

@@ -1,6 +1,7 @@
 //! Pins the HTTP behaviour that clients rely on, against a process without a metadata service.
 
 mod activity;
+mod capacity;
 mod classes;
 mod console;
 mod directory;

@@ -221,6 +221,8 @@ codes! {
         ["The counts of volumes may be out of date.", "status --all"]);
     KEYS_AT_RISK = Code::new("keys_at_risk", Warning,
         ["Encrypted objects could become unreadable.", "keyring status"]);
+    FILLING_UP = Code::new("filling_up", Warning,
+        ["Writes are refused once it is full.", "plan add --help"]);
     QUOTA_FULL = Code::new("quota_full", Warning,
         ["Writes beyond a quota are refused.", "quota list"]);
 }

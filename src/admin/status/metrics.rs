@@ -155,6 +155,22 @@ fn drives(gauges: &Gauges, status: &Status) -> prometheus::Result<()> {
             ("retained", space.retained as f64),
         ],
     )?;
+    if let Some(growth) = status.growth {
+        gauges.one(
+            "enfilade_admin_next_enclosure_bytes",
+            "Usable space that one more enclosure like the newest would add",
+            growth.next_enclosure_bytes as f64,
+        )?;
+        let days = growth.days_until_full.map_or(f64::INFINITY, |it| it as f64);
+        let family = gauges.family(
+            "enfilade_admin_days_until_full",
+            "Days until the usable space runs out; absent with too little history",
+            &[],
+        )?;
+        if growth.bytes_per_day.is_some() {
+            family.with_label_values::<&str>(&[]).set(days);
+        }
+    }
     gauges.one(
         "enfilade_admin_full",
         "1 while the cluster refuses writes for lack of space",

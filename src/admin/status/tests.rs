@@ -476,3 +476,37 @@ fn a_volume_that_the_hardware_could_spread_is_weakened_unless_a_drain_asked_for_
     let volumes = super::build(&facts, &[]).volumes;
     assert_eq!((volumes.violations, volumes.weakened), (1, 0));
 }
+
+#[test]
+fn the_forecast_counts_parity_and_warns_of_the_last_weeks() {
+    use enfilade_core::api::document::{Document, DocumentKey};
+    const DAY_MS: u64 = 86_400_000;
+    let forecast = |raw_per_day: u64| {
+        let mut facts = facts();
+        let sample = |day| model::growth::CapacitySample {
+            time_ms: day * DAY_MS,
+            stored: day * raw_per_day,
+            usable: 0,
+            capacity: 0,
+        };
+        let body = serde_json::to_vec(&[0, 1, 2].map(sample)).unwrap().into();
+        let key = DocumentKey::cluster("capacity-history", "");
+        facts.documents = Arc::new(
+            [(key, Document { revision: 1, body })]
+                .into_iter()
+                .collect(),
+        );
+        let mut status = build(&facts, &[]);
+        status.space.as_mut().unwrap().usable = 200_000;
+        growth::report(&facts, 2 * DAY_MS, &mut status);
+        let warns = status.findings.iter().any(|it| it.is(codes::FILLING_UP));
+        let growth = status.growth.unwrap();
+        (growth.days_until_full, warns, growth.next_enclosure_bytes)
+    };
+    let added = forecast(0).2;
+    let one = drive(1).capacity * 4 / 6;
+    assert!((one * 8 / 10..=one).contains(&added), "{added} of {one}");
+    assert_eq!(forecast(0), (None, false, added));
+    assert_eq!(forecast(3001), (Some(100), false, added));
+    assert_eq!(forecast(30_001), (Some(10), true, added));
+}

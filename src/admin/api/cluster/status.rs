@@ -54,6 +54,8 @@ pub(in crate::api) fn routes() -> Vec<Route> {
              seconds: an unreachable metadata service is one of the `reasons`.",
         ),
         get("/doctor", Read, doctor).about("Checks the hosts and the network (`doctor`)."),
+        get("/capacity", Read, capacity)
+            .about("Returns a sample of the space for each day of the last year. Needs level 4."),
         get("/topology", Read, topology).about("Returns the chains, enclosures and drives."),
         get("/token", Write, token).about("Returns the cluster token (`cluster token`)."),
         post("/token/rotate", Write, rotate_token)
@@ -92,6 +94,12 @@ async fn local_version(State(admin): State<Arc<Admin>>) -> Reply<ProcessVersion>
 /// Always succeeds, like the status.
 async fn doctor(State(admin): State<Arc<Admin>>) -> Json<model::doctor::Diagnosis> {
     Json(admin.diagnose().await)
+}
+
+async fn capacity(cluster: Cluster) -> Reply<Vec<model::growth::CapacitySample>> {
+    Ok(Json(crate::status::growth::history(
+        &*cluster.documents().await?,
+    )))
 }
 
 async fn topology(cluster: Cluster) -> Reply<Topology> {

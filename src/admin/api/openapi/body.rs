@@ -73,7 +73,7 @@ bodies! {
     model::TokenText, model::Tuning, model::Upgrade, model::Volume, qos::PolicyChange,
     qos::TenantName, qos::TenantPolicies, qos::TenantPolicy, quotas::Quota, quotas::SetQuota,
     nas::NasAddresses, nas::NasBackup, nas::NasChanges, nas::NasContact, nas::NasPresence,
-    nas::NasReport,
+    nas::NasReport, model::growth::CapacitySample,
     nas::NasRequest, nas::NasServer, nas::NasVolume,
     recovery::FinishRequest, recovery::GonePage, recovery::NewerPage, recovery::NewerRequest,
     recovery::Recovery, remotes::Claim, remotes::ClaimRequest, remotes::RemoteJson,

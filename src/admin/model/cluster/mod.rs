@@ -3,6 +3,7 @@
 pub mod directory;
 pub mod doctor;
 pub mod events;
+pub mod growth;
 pub mod health;
 pub mod inline;
 pub mod jobs;
