@@ -48,6 +48,7 @@ pub(crate) fn status(status: &Status, is_whole: bool) -> String {
             &format!("enclosures {inside}"),
         );
     }
+    capacity(&mut text, status);
     data(&mut text, status);
     let fullest = status.meta_devices.iter().max_by_key(|one| one.percent());
     if let Some(device) = fullest {
@@ -125,8 +126,8 @@ fn space_cells(space: Option<Space>) -> [String; 4] {
     )
 }
 
-/// Appends the lines on drives, space, volumes and missing data.
-fn data(text: &mut String, status: &Status) {
+/// Appends the lines on drives and space.
+fn capacity(text: &mut String, status: &Status) {
     let drives = &status.drives;
     let conditions = counted(drives.by_state.iter());
     let capacity = ByteSize::bytes(drives.capacity);
@@ -161,6 +162,10 @@ fn data(text: &mut String, status: &Status) {
         );
         line(text, "samples", &found);
     }
+}
+
+/// Appends the lines on volumes, missing data and backups.
+fn data(text: &mut String, status: &Status) {
     let volumes = &status.volumes;
     let stripes = match (volumes.partly_unreadable, volumes.in_doubt) {
         (0, 0) => String::new(),
