@@ -91,6 +91,7 @@ async fn a_folder_of_version_3_is_whole_before_and_after_the_upgrade() {
 async fn upgrade(archive: &str, level: u32) {
     let (folder, manifest) = unpack(archive);
     let mut cluster = Cluster::start_in(folder, &[]).await;
+    move_tier(&cluster).await;
     cluster.await_health(true).await;
     let levels = cluster.admin(&["upgrade", "status"]).await.unwrap();
     assert_eq!(levels["level"], level, "only an operator raises the level");
@@ -174,18 +175,25 @@ async fn restore(archive: &str, level: u32) -> (Cluster, Manifest) {
 async fn finish_restore(folder: TempDir, level: u32) -> Cluster {
     let cluster = Cluster::start_in(folder, &[]).await;
     eventually(|| cluster.admin(&["meta", "restore", "finish"])).await;
+    if level >= 2 {
+        move_tier(&cluster).await;
+    }
     cluster.await_health(true).await;
     let levels = cluster.admin(&["upgrade", "status"]).await.unwrap();
     assert_eq!(levels["level"], level, "a restore keeps the backup's level");
     cluster
 }
 
-/// Points the tier to its unpacked folder. Then checks every version as the release's user, and
-/// the features that the release gave them.
-async fn verify_level_2(cluster: &Cluster, manifest: &Manifest) {
+/// Points the tier to its unpacked folder. Until then, the cluster lacks the only copy of some
+/// objects, and is not healthy.
+async fn move_tier(cluster: &Cluster) {
     let tier = cluster.data().with_file_name("tier");
     let update = ["tier", "update", "COLD", "--url", tier.to_str().unwrap()];
-    cluster.admin(&update).await.unwrap();
+    eventually(|| cluster.admin(&update)).await;
+}
+
+/// Checks every version as the release's user, and the features that the release gave them.
+async fn verify_level_2(cluster: &Cluster, manifest: &Manifest) {
     let root = cluster.client();
     let get = |key: &str| root.get_object().bucket("guarded").key(key).send();
     let migrated = eventually(|| get("migrated/encrypted")).await;
