@@ -184,12 +184,6 @@ fn of_cluster(view: &RootView) -> Conditions {
             "has a drive for every shard",
         ),
         (
-            moves.plan.unreadable > 0,
-            Error,
-            "has unreadable volumes",
-            "can read all volumes again",
-        ),
-        (
             view.ledger_rows > 0,
             Warning,
             "has missing or corrupt fragments",

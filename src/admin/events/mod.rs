@@ -24,7 +24,7 @@ use crate::model::Status;
 use crate::model::doctor::Severity;
 use crate::model::events::EventSeverity::{Error, Info, Warning};
 use crate::model::events::{Event, EventQuery, EventSeverity};
-use crate::status::codes::Code;
+use crate::status::codes::{Code, VOLUMES_AT_RISK, VOLUMES_UNREADABLE};
 
 /// The older file and the current one. Each has a line of JSON for each event.
 const FILES: [&str; 2] = ["events.1.jsonl", "events.jsonl"];
@@ -229,7 +229,13 @@ fn of_findings(
             events.push(event(severity, &finding.subject, finding.problem.clone()));
         }
     }
+    // Unreadable volumes do not count as at risk, but their redundancy has not returned.
+    let is_worse = status.findings.iter().any(|it| it.is(VOLUMES_UNREADABLE));
     for (name, subject) in ended {
+        if is_worse && name == VOLUMES_AT_RISK.name {
+            open.insert((name, subject));
+            continue;
+        }
         let end = Code::named(name).and_then(|code| code.end);
         let article = if subject == "cluster" { "the " } else { "" };
         let message = format!("{article}{subject} {}", end.unwrap_or_default());

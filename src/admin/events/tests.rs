@@ -140,3 +140,21 @@ fn a_finding_is_an_event_also_at_the_first_look_and_an_outage_does_not_end_it() 
         assert_eq!(look(true, 0), []);
     }
 }
+
+#[test]
+fn redundancy_is_not_said_to_return_when_volumes_become_unreadable() {
+    let mut open = BTreeSet::new();
+    let mut look = |codes: &[Code]| {
+        let findings = codes.iter().map(|code| code.found("a fault".to_owned()));
+        let status = Status {
+            metadata: true,
+            findings: findings.collect(),
+            ..Status::default()
+        };
+        let events = of_findings(&mut open, &status, 0);
+        Vec::from_iter(events.iter().map(|event| event.severity))
+    };
+    assert_eq!(look(&[VOLUMES_AT_RISK]), [Error]);
+    assert_eq!(look(&[VOLUMES_UNREADABLE]), [Error]);
+    assert_eq!(look(&[]), [Info, Info]);
+}

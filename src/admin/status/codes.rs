@@ -129,7 +129,7 @@ codes! {
         ["Expiry and retention may pause.", "doctor"]);
     VOLUMES_UNREADABLE = Code::new("volumes_unreadable", Failure,
         ["Their objects cannot be read.", "drive list"])
-        .reads(Service::Some);
+        .reads(Service::Some).ends("can read all volumes again");
     VOLUMES_PARTLY_UNREADABLE = Code::new("volumes_partly_unreadable", Failure,
         ["Some of their objects cannot be read.", "drive list"])
         .reads(Service::Some).ends("can decode all stripes again");
