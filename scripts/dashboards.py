@@ -17,7 +17,17 @@ DATA_SOURCE = {"type": "prometheus", "uid": "${datasource}"}
 TAG = "enfilade"
 GRID_WIDTH = 24
 # The height of a panel, and the number of panels that fit on a line, by type.
-SHAPES = {"stat": (4, 6), "timeseries": (8, 3)}
+SHAPES = {"stat": (4, 6), "table": (8, 2), "timeseries": (8, 3)}
+GREY = "#6e7079"
+COLORS = {"good": "green", "warning": "orange", "critical": "red"}
+# The words that give a series or a cell its colour, by severity. The last match wins.
+WORDS = {
+    "good": "whole|healthy|usable",
+    "warning": "warning|degraded|slow|stranded|not ready",
+    "critical": "critical|failure|at_risk|unreadable|unreachable|gone|failing|foreign|full|errors"
+    "|port",
+}
+STATE_LEGEND = re.compile(r"{{(health|state)}}|^(healthy|server errors|{{kind}} space)$")
 # A metric name with its optional label matchers. The first branch skips string literals.
 SERIES = re.compile(r'"[^"]*"|\b(enfilade_\w+|process_\w+|up|ALERTS)\b(?:\{([^}]*)\})?')
 
@@ -35,6 +45,22 @@ class Panel:
     critical: float | None = None
     # Whether it is orange and red below those values instead.
     below: bool = False
+    # The texts that a stat shows for 0, 1, 2 and so on.
+    states: list[str] = field(default_factory=list)
+    # For a chart whose series all count faults: a key of COLORS.
+    severity: str | None = None
+    # The heading of a table's values, which are hidden without one.
+    value: str | None = None
+
+
+@dataclass
+class Style:
+    """The settings of a panel that depend on its type."""
+
+    defaults: Json
+    options: Json
+    overrides: list[Json] = field(default_factory=list)
+    transformations: list[Json] = field(default_factory=list)
 
 
 @dataclass
@@ -65,8 +91,7 @@ def restrict(query: str, selector: str = "") -> str:
     return SERIES.sub(replace, one_line(query))
 
 
-def stat_style(panel: Panel) -> tuple[Json, Json]:
-    """Returns the field defaults and the options of a stat panel."""
+def stat_style(panel: Panel) -> Style:
     limits = [("green", 0.0), ("orange", panel.warning), ("red", panel.critical)]
     limits = [(color, at) for color, at in limits if at is not None]
     if panel.below:
@@ -74,48 +99,97 @@ def stat_style(panel: Panel) -> tuple[Json, Json]:
         limits = [(color, at) for (color, _), at in zip(reversed(limits), starts, strict=True)]
     steps: list[Json] = [{"color": color, "value": at} for color, at in limits if len(limits) > 1]
     # Grafana gives missing data the colour of the base.
-    base = {"color": "#6e7079" if steps else "text", "value": None}
-    defaults = {"thresholds": {"mode": "absolute", "steps": [base, *steps]}}
+    base = {"color": GREY if steps else "text", "value": None}
+    defaults: Json = {"thresholds": {"mode": "absolute", "steps": [base, *steps]}}
+    if panel.states:
+        texts = {str(value): {"text": text} for value, text in enumerate(panel.states)}
+        defaults["mappings"] = [{"type": "value", "options": texts}]
     options = {
         "colorMode": "background" if steps else "none",
         "graphMode": "none",
         "reduceOptions": {"calcs": ["lastNotNull"]},
     }
-    return defaults, options
+    return Style(defaults, options)
 
 
-def timeseries_style() -> tuple[Json, Json]:
-    """Returns the field defaults and the options of a time series panel."""
-    defaults = {"custom": {"fillOpacity": 8, "showPoints": "never"}}
+def timeseries_style(panel: Panel) -> Style:
+    defaults: Json = {"custom": {"fillOpacity": 8, "showPoints": "never"}}
+    if panel.severity:
+        defaults["color"] = {"mode": "shades", "fixedColor": COLORS[panel.severity]}
     options = {
         "legend": {"calcs": [], "displayMode": "list", "placement": "bottom", "showLegend": True},
         "tooltip": {"mode": "multi", "sort": "desc"},
     }
-    return defaults, options
+    # Only states are matched, so that a bucket named "gone" is not red.
+    has_states = any(STATE_LEGEND.search(legend) for legend in panel.queries)
+    overrides = [
+        {
+            "matcher": {"id": "byRegexp", "options": rf"/.*\b({words})\b.*/"},
+            "properties": [{"id": "color", "value": {"mode": "fixed", "fixedColor": COLORS[it]}}],
+        }
+        for it, words in WORDS.items()
+        if has_states
+    ]
+    return Style(defaults, options, overrides)
+
+
+def table_style(panel: Panel) -> Style:
+    """A table has one query, and a column for each label in its legend."""
+    (legend,) = panel.queries
+    names = {label: label.capitalize() for label in re.findall(r"{{(\w+)}}", legend)}
+    if panel.value:
+        names["Value"] = panel.value
+    order = {name: index for index, name in enumerate(names)}
+    transformations = [
+        {"id": "filterFieldsByName", "options": {"include": {"names": list(names)}}},
+        {"id": "organize", "options": {"indexByName": order, "renameByName": names}},
+    ]
+    colors = {word: {"color": COLORS[it]} for it in WORDS for word in WORDS[it].split("|")}
+    properties = [
+        {"id": "mappings", "value": [{"type": "value", "options": colors}]},
+        {"id": "custom.cellOptions", "value": {"type": "color-text"}},
+        {"id": "color", "value": {"mode": "fixed", "fixedColor": "text"}},
+    ]
+    columns = [
+        {"matcher": {"id": "byName", "options": heading}, "properties": properties}
+        for label, heading in names.items()
+        if label in ("severity", "state")
+    ]
+    # Without this, Grafana formats a label such as "1001" as a number, with the unit.
+    columns.append(
+        {
+            "matcher": {"id": "byType", "options": "string"},
+            "properties": [{"id": "unit", "value": "string"}],
+        }
+    )
+    options = {"showHeader": True, "sortBy": [{"displayName": next(iter(names.values()))}]}
+    return Style({}, options, columns, transformations)
 
 
 def render_panel(panel: Panel, selector: str) -> Json:
-    is_stat = panel.type == "stat"
-    defaults, options = stat_style(panel) if is_stat else timeseries_style()
+    styles = {"stat": stat_style, "table": table_style, "timeseries": timeseries_style}
+    style, is_chart = styles[panel.type](panel), panel.type == "timeseries"
     targets = [
         {
             "refId": chr(ord("A") + index),
             "expr": restrict(query, selector),
             "legendFormat": legend,
-            "instant": is_stat,
-            "range": not is_stat,
+            "instant": not is_chart,
+            "range": is_chart,
         }
+        | ({"format": "table"} if panel.type == "table" else {})
         for index, (legend, query) in enumerate(panel.queries.items())
     ]
+    defaults = {"unit": panel.unit, "min": 0} | style.defaults
     return {
         "title": panel.title,
         "type": panel.type,
         "description": one_line(panel.description),
         "targets": targets,
         "datasource": DATA_SOURCE,
-        "fieldConfig": {"defaults": {"unit": panel.unit, "min": 0} | defaults, "overrides": []},
-        "options": options,
-    }
+        "fieldConfig": {"defaults": defaults, "overrides": style.overrides},
+        "options": style.options,
+    } | ({"transformations": style.transformations} if style.transformations else {})
 
 
 def render_rows(dashboard: Dashboard) -> list[Json]:
@@ -134,9 +208,9 @@ def render_rows(dashboard: Dashboard) -> list[Json]:
         height, per_line = SHAPES[panels[0].type]
         for start in range(0, len(panels), per_line):
             line = panels[start : start + per_line]
-            width = GRID_WIDTH // len(line)
             for index, panel in enumerate(line):
-                place(render_panel(panel, dashboard.selector), index * width, width, height)
+                left, right = (at * GRID_WIDTH // len(line) for at in (index, index + 1))
+                place(render_panel(panel, dashboard.selector), left, right - left, height)
             top += height
     return rendered
 

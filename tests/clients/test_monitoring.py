@@ -59,7 +59,6 @@ MAY_BE_EMPTY = {
     ("drives", "Spare capacity"),
     ("drives", "Temperature"),
     ("drives", "Models and firmware"),
-    ("drives", "Transports"),
 }
 
 
@@ -294,6 +293,8 @@ def test_every_panel_has_data_and_the_labels_of_its_legend(watched):
         for dashboard, title, target in monitoring.panel_queries():
             found = watched.history(monitoring.expand(target["expr"]))
             legend = set(re.findall(r"{{(\w+)}}", target["legendFormat"]))
+            # These cells of a table are empty for the drives of the fixtures.
+            legend -= {"bay", "serial"}
             assert not found or any(legend <= set(labels) for labels in found), (target, found)
             has_data[dashboard, title] = has_data.get((dashboard, title)) or bool(found)
         return {panel for panel, found in has_data.items() if not found} - MAY_BE_EMPTY
