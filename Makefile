@@ -13,7 +13,7 @@ SIM_FLAGS := $(CARGO_FLAGS) --config .cargo/sim.toml -p chaos-sim
 SIM := scripts/build.sh run $(SIM_FLAGS) --
 SEEDS := 100
 
-.PHONY: build up dist test test-slow test-arm test-clients test-dist test-hardware
+.PHONY: build up monitor dist test test-slow test-arm test-clients test-dist test-hardware
 .PHONY: sim sim-bugs soak bench lint check setup
 .DEFAULT_GOAL := up
 
@@ -23,6 +23,11 @@ build: setup
 # ARGS go to `enfilade up`: make up ARGS="--processes --s3 0.0.0.0:9000"
 up: build
 	@exec "$${CARGO_TARGET_DIR:-target}/release/enfilade" up $(ARGS)
+
+# Runs Prometheus and Grafana for the running cluster. ARGS go to `enfilade monitoring`:
+# make monitor ARGS="--admin https://jbof1.example.com:9001"
+monitor: build
+	@exec scripts/monitor.sh "$${CARGO_TARGET_DIR:-target}/release/enfilade" $(ARGS)
 
 # Writes a .deb and a tarball to dist/. For a DPU: make dist TARGET=aarch64-unknown-linux-gnu
 dist: setup

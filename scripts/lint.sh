@@ -13,7 +13,7 @@ shellcheck scripts/capabilities.sh tests/clients/host.sh tests/hardware/*.sh
 shellcheck fuzz/rustc.sh scripts/{bench,build,fuzz,lint}.sh scripts/s3-test-users \
   scripts/test-{arm,clients,hardware}.sh scripts/test.sh scripts/tools.sh \
   third_party/bindgen-prebuilt/src/unity-cxx.sh
-shellcheck scripts/{soak,soak-stages}.sh .ci/run
+shellcheck scripts/{monitor,soak,soak-stages,tools}.sh .ci/run
 shellcheck packaging/deb/{postinst,postrm,prerm} scripts/{dist,notices,package,test-dist}.sh
 # By default, ruff takes the Rust folders in src for Python packages.
 ruff check --no-cache --line-length 100 --config 'src = ["."]' scripts tests

@@ -26,25 +26,6 @@ install_azurite() {
   npm install --prefix "$folder" --ignore-scripts --no-audit --no-fund --loglevel=error "azurite@$1"
 }
 
-# install_prometheus: exports the paths of Debian's prometheus and promtool in PROMETHEUS and
-# PROMTOOL, unless they are already set. The package is only unpacked, because installing it would
-# start a system service.
-install_prometheus() {
-  local folder=$tools/prometheus
-  [ -z "${PROMETHEUS:-}" ] || [ -z "${PROMTOOL:-}" ] || return 0
-  export PROMETHEUS=${PROMETHEUS:-$folder/usr/bin/prometheus}
-  export PROMTOOL=${PROMTOOL:-$folder/usr/bin/promtool}
-  [ ! -x "$folder/usr/bin/promtool" ] || return 0
-  mkdir -p "$folder"
-  if ! (cd "$folder" && apt-get download --quiet prometheus); then
-    echo "test-clients: cannot download Debian's package prometheus. Run 'apt-get update', or set" \
-      "PROMETHEUS and PROMTOOL to the paths of the programs." >&2
-    exit 1
-  fi
-  dpkg-deb --extract "$folder"/prometheus_*.deb "$folder"
-  rm "$folder"/prometheus_*.deb
-}
-
 # install_samba_domain: exports in SAMBA_DOMAIN a folder with the packages that a domain controller
 # and a member need beside the installed Samba. They are only unpacked, because installing them
 # would start winbindd and can change /etc/nsswitch.conf.

@@ -57,3 +57,22 @@ install_aws_cli() { conda_program AWS aws awscli 2.36.47; }
 
 # install_minio: exports the path of the MinIO server in MINIO.
 install_minio() { conda_program MINIO minio minio-server 2025.01.20.14.49.07; }
+
+# install_prometheus: exports the paths of Debian's prometheus and promtool in PROMETHEUS and
+# PROMTOOL, unless they are already set. The package is only unpacked, because installing it would
+# start a system service.
+install_prometheus() {
+  local folder=$tools/prometheus
+  [ -z "${PROMETHEUS:-}" ] || [ -z "${PROMTOOL:-}" ] || return 0
+  export PROMETHEUS=${PROMETHEUS:-$folder/usr/bin/prometheus}
+  export PROMTOOL=${PROMTOOL:-$folder/usr/bin/promtool}
+  [ ! -x "$folder/usr/bin/promtool" ] || return 0
+  mkdir -p "$folder"
+  if ! (cd "$folder" && apt-get download --quiet prometheus); then
+    echo "Cannot download Debian's package prometheus. Run 'apt-get update', or set" \
+      "PROMETHEUS and PROMTOOL to the paths of the programs." >&2
+    exit 1
+  fi
+  dpkg-deb --extract "$folder"/prometheus_*.deb "$folder"
+  rm "$folder"/prometheus_*.deb
+}

@@ -237,6 +237,38 @@ impl AdminClient {
         Ok(serde_json::from_slice(&bytes)?)
     }
 
+    /// Asks for the targets of service discovery as Prometheus does: by HTTP Basic as `login`, or
+    /// without credentials. `None` if that is refused.
+    ///
+    /// # Errors
+    /// As for [`AdminClient::get`].
+    pub async fn discover(
+        &self,
+        login: Option<&RootCredentials>,
+    ) -> Result<Option<Vec<serde_json::Value>>> {
+        let path = "/prometheus/targets";
+        let exchange = async {
+            let headers = match login {
+                Some(login) => basic(login)?,
+                None => HeaderMap::new(),
+            };
+            let sent = self.send_once(&Method::GET, path, Bytes::new(), headers);
+            let response = sent.await?;
+            let status = response.status();
+            if matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) {
+                return Ok(None);
+            }
+            let text = format!("{}{path}: HTTP status {status}", self.base);
+            ensure!(status.is_success(), Refusal { status, text });
+            let body = Limited::new(response.into_body(), RESPONSE_MAX);
+            let body = body.collect().await;
+            let body = body.map_err(|error| anyhow!("failed to read the response: {error}"))?;
+            Ok(Some(serde_json::from_slice(&body.to_bytes())?))
+        };
+        let targets = timeout(REQUEST_TIMEOUT, exchange).await;
+        targets.with_context(|| format!("request to the admin API at {} timed out", self.base))?
+    }
+
     /// The metrics of the process, as text.
     ///
     /// # Errors

@@ -2,6 +2,7 @@
 
 pub(crate) mod events;
 pub(crate) mod job;
+pub(crate) mod monitoring;
 pub(crate) mod settings;
 pub(crate) mod status;
 pub(crate) mod support;

@@ -29,7 +29,7 @@ use enfilade_host::layout::DATA_DEFAULT;
 use futures::future::LocalBoxFuture;
 
 use crate::bucket::{class, object, search};
-use crate::cluster::{events, job, settings, status, support, top, upgrade};
+use crate::cluster::{events, job, monitoring, settings, status, support, top, upgrade};
 use crate::hardware::{chain, enclosure, plan, rebalance, volume};
 use crate::metadata::partition;
 use crate::remote::replication;
@@ -79,6 +79,10 @@ pub enum Command {
     Events(events::EventsArgs),
     /// Writes a report for troubleshooting, without secrets or object names.
     SupportBundle(support::SupportArgs),
+    /// Writes the configuration of Prometheus and Grafana for this cluster.
+    ///
+    /// If the metrics need credentials, it adds a user with the policy `monitor`.
+    Monitoring(monitoring::MonitoringArgs),
     /// Ranks users, buckets or prefixes by their recent bytes, requests or latency.
     Top(top::TopArgs),
     /// Lists, adds, drains, removes, starts and stops enclosures.
@@ -182,6 +186,7 @@ pub fn run(command: Command) -> Running {
             Command::Status(args) => status::run(&args).await,
             Command::Events(args) => events::run(&args).await,
             Command::SupportBundle(args) => support::run(&args).await,
+            Command::Monitoring(args) => monitoring::run(&args).await,
             Command::Top(args) => top::run(&args).await,
             Command::Enclosure(command) => enclosure::run(&command).await,
             Command::Chain(command) => chain::run(&command).await,

@@ -19,6 +19,7 @@ pub(super) const GROUPS: [(&str, &[&str]); 8] = [
             "events",
             "top",
             "doctor",
+            "monitoring",
             "job",
             "volume",
             "support-bundle",

@@ -106,6 +106,10 @@ impl fmt::Display for Banner<'_> {
         )?;
         writeln!(
             f,
+            "Prometheus and Grafana: `make monitor` in the checkout, or `enfilade monitoring DIR`"
+        )?;
+        writeln!(
+            f,
             "\nenfilade is ready: S3 at {scheme}://{}, admin at {scheme}://{}, {}",
             self.s3, self.admin, self.shape
         )
