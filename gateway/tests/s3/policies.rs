@@ -1,5 +1,6 @@
 //! Identity and bucket policies, their condition keys, and anonymous access.
 
+use enfilade_core::api::level::Level;
 use enfilade_core::call::Call as MetadataCall;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
@@ -387,6 +388,53 @@ async fn parts_count_as_encrypted_if_their_upload_is() {
             .query("partNumber", "1");
         root.send(part.body("x")).await.expect(status);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_policy_from_minio_tests_each_part_by_its_own_headers() {
+    let cluster = Cluster::start().await;
+    let root = cluster.bucket("bucket").await;
+    let put = |effect| statement(effect, "s3:PutObject");
+    for (header, value, key, operand) in [
+        (
+            "x-amz-server-side-encryption",
+            "AES256",
+            "s3:x-amz-server-side-encryption",
+            "AES256",
+        ),
+        ("x-amz-tagging", "a=b", "s3:RequestObjectTag/a", "b"),
+    ] {
+        let demand = vec![when(put("Allow"), json!({"StringEquals": {key: operand}}))];
+        let refusal = when(put("Deny"), json!({"StringNotEquals": {key: operand}}));
+        for theirs in [demand, vec![put("Allow"), refusal]] {
+            let translated = enfilade_iam::minio::bucket_policy("bucket", &document(&theirs));
+            for (policy, status) in [(document(&theirs), 200), (translated.policy.unwrap(), 403)] {
+                let set = call("PUT", "/bucket").query("policy", "").body(policy);
+                root.send(set).await.expect(204);
+                let create = call("POST", "/bucket/key").query("uploads", "");
+                let upload = root
+                    .anonymous(create.header(header, value))
+                    .await
+                    .expect(200);
+                let part = call("PUT", "/bucket/key")
+                    .query("uploadId", &upload.element("UploadId").unwrap())
+                    .query("partNumber", "1");
+                root.anonymous(part.body("x")).await.expect(status);
+                let whole = call("PUT", "/bucket/key").header(header, value);
+                root.anonymous(whole.body("x")).await.expect(200);
+            }
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_key_for_the_headers_of_an_upload_needs_level_4() {
+    let cluster = Cluster::at(Level::THIRD, |_| {}).await;
+    let root = cluster.bucket("bucket").await;
+    let test = json!({"Bool": {"s3:HeadersFromUpload": "true"}});
+    let policy = put_policy(&[when(statement("Deny", "s3:PutObject"), test)]);
+    let message = root.send(policy).await.expect(400).element("Message");
+    assert!(message.unwrap().contains("needs cluster level 4"));
 }
 
 #[tokio::test(start_paused = true)]

@@ -72,14 +72,16 @@ pub(super) fn translate(
     is_exact.then(|| (key.to_owned(), operands))
 }
 
-/// What an operator should know about a key that is kept.
+/// A warning about a key that is kept.
 pub(super) fn caveat(key: &str) -> Option<String> {
-    if is_among(key, "aws:SecureTransport aws:SourceIp") {
-        return Some(format!(
+    is_among(key, "aws:SecureTransport aws:SourceIp").then(|| {
+        format!(
             "{key} describes the connection; if clients come through a proxy, make it a trusted one"
-        ));
-    }
-    (is_among(key, HEADERS) || key.starts_with("s3:RequestObjectTag")).then(|| {
-        format!("for the parts of an upload, {key} can come from the request that began it")
+        )
     })
+}
+
+/// Whether the parts of an upload can take this key from the request that created it.
+pub(super) fn is_inherited(key: &str) -> bool {
+    is_among(key, HEADERS) || key.starts_with("s3:RequestObjectTag")
 }

@@ -15,7 +15,9 @@ use crate::{Directory, Policy, PolicyError, PolicyKind};
 /// The longest action or resource. It keeps a comparison within the budget of a pattern.
 const TEXT_LEN_MAX: usize = 2048;
 
-/// What a policy belongs to.
+const PUT: &str = "s3:PutObject";
+
+/// The owner of a policy.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Holder<'a> {
     /// A user or a group.
@@ -162,6 +164,25 @@ fn statements(
     Ok(all)
 }
 
+/// A translated statement, without its resources.
+fn compose(
+    holder: Holder<'_>,
+    effect: &str,
+    actions: &[String],
+    mut conditions: Conditions,
+) -> Value {
+    let mut statement = json!({"Effect": effect, "Action": actions});
+    if let Holder::Bucket(_) = holder {
+        statement["Principal"] = json!("*");
+        let tests = conditions.entry("StringEquals".to_owned()).or_default();
+        tests.insert("aws:PrincipalType".to_owned(), vec!["Anonymous".to_owned()]);
+    }
+    if !conditions.is_empty() {
+        statement["Condition"] = json!(conditions);
+    }
+    statement
+}
+
 impl Statement {
     pub(super) fn allows(&self) -> bool {
         self.effect == Effect::Allow
@@ -180,20 +201,22 @@ impl Statement {
         losses.extend(self.lost_actions(holder));
         let mut translated = Vec::new();
         for (actions, resources) in self.parts(holder, losses) {
-            let Some(mut conditions) = self.conditions(&actions, losses) else {
+            let Some(conditions) = self.conditions(&actions, losses) else {
                 continue;
             };
+            let mut keys = conditions.values().flat_map(|tests| tests.keys());
+            let inherits =
+                actions.iter().any(|it| it == PUT) && keys.any(|it| conditions::is_inherited(it));
             let effect = if self.allows() { "Allow" } else { "Deny" };
-            let mut statement = json!({"Effect": effect, "Action": actions});
-            if let Holder::Bucket(_) = holder {
-                statement["Principal"] = json!("*");
-                let tests = conditions.entry("StringEquals".to_owned()).or_default();
-                tests.insert("aws:PrincipalType".to_owned(), vec!["Anonymous".to_owned()]);
+            let statement = compose(holder, effect, &actions, conditions);
+            translated.push((statement, resources.clone()));
+            // MinIO tests each part by its own headers.
+            if inherits {
+                let test = [("s3:HeadersFromUpload".to_owned(), vec!["true".to_owned()])];
+                let conditions = [("Bool".to_owned(), test.into())].into();
+                let denial = compose(holder, "Deny", &[PUT.to_owned()], conditions);
+                translated.push((denial, resources));
             }
-            if !conditions.is_empty() {
-                statement["Condition"] = json!(conditions);
-            }
-            translated.push((statement, resources));
         }
         translated
     }

@@ -27,7 +27,10 @@ const KEY_ACTIONS: [(&str, &str); 7] = [
         "s3:x-amz-acl s3:x-amz-grant-*",
         "s3:PutObject* s3:PutBucketAcl s3:CreateBucket s3:Replicate* s3:Bypass*",
     ),
-    ("s3:objectcreationoperation", "s3:PutObject*"),
+    (
+        "s3:objectcreationoperation s3:headersfromupload",
+        "s3:PutObject*",
+    ),
     ("s3:versionid", "s3:*Object* s3:Bypass*"),
 ];
 
@@ -89,13 +92,33 @@ impl Policy {
             let text = resource.text();
             text != "*" && !RESOURCES.iter().any(|start| text.starts_with(start))
         };
-        self.statements.iter().any(|statement| {
-            let resources = || statement.resources.iter().flat_map(|it| &it.items);
+        let has_new_word = |statement: &Statement| {
+            let mut resources = statement.resources.iter().flat_map(|it| &it.items);
+            statement.actions.items.iter().any(is_new) || resources.any(is_foreign)
+        };
+        self.statements.iter().any(has_new_word) || self.keys().any(vocabulary::is_level_3_key)
+    }
+
+    /// The lowest cluster level whose releases can parse it, or 0 if any with policies can.
+    pub fn level(&self) -> u32 {
+        if self
+            .keys()
+            .any(|key| key == vocabulary::HEADERS_FROM_UPLOAD)
+        {
+            4
+        } else if self.needs_level_3() {
+            3
+        } else {
+            0
+        }
+    }
+
+    /// The keys in its conditions and variables.
+    fn keys(&self) -> impl Iterator<Item = &str> {
+        self.statements.iter().flat_map(|statement| {
+            let resources = statement.resources.iter().flat_map(|it| &it.items);
             let tested = statement.conditions.iter().flat_map(|it| it.keys());
-            let mut keys = resources().flat_map(Template::keys).chain(tested);
-            statement.actions.items.iter().any(is_new)
-                || resources().any(is_foreign)
-                || keys.any(vocabulary::is_level_3_key)
+            resources.flat_map(Template::keys).chain(tested)
         })
     }
 

@@ -75,6 +75,10 @@ const LEVEL_3_KEYS: &str = "\
     s3:accesspointnetworkorigin s3:dataaccesspointaccount s3:dataaccesspointarn \
     s3:inventoryaccessibleoptionalfields kms:viaservice";
 
+/// The only key of level 4. It is `true` while a part or a completion that was refused is tested
+/// again, with the headers that created its upload.
+pub(super) const HEADERS_FROM_UPLOAD: &str = "s3:headersfromupload";
+
 /// Keys that AWS sets only for requests made by its own services, which never occur here.
 const SERVICE_KEYS: [&str; 2] = ["aws:sourceaccount", "aws:sourcearn"];
 
@@ -177,6 +181,7 @@ pub fn canonical_key(name: &str) -> Option<String> {
         .split_ascii_whitespace()
         .chain(LEVEL_3_KEYS.split_ascii_whitespace())
         .chain(SERVICE_KEYS)
+        .chain([HEADERS_FROM_UPLOAD])
         .any(|known| known == key);
     (known || is_claim).then_some(key)
 }

@@ -207,6 +207,7 @@ impl RequestContext {
             return Ok(false);
         };
         let mut context = self.clone();
+        context.extras.has_upload_headers = true;
         let account = account_of(access.bucket);
         for (name, value) in creation_headers(account, &upload.attributes.tags, &extensions) {
             if let Ok(value) = HeaderValue::try_from(value) {

@@ -99,6 +99,7 @@ impl Conditions<'_> {
                 let prepares = PREPARATIONS.contains(&operation.name);
                 (operation.action == super::Action::PUT_OBJECT).then(|| (!prepares).to_string())
             }
+            "headersfromupload" => Some(self.context.extras.has_upload_headers.to_string()),
             // The holder of a presigned URL can add this header without signing it.
             "x-amz-content-sha256" => {
                 let in_header = signed.filter(|signed| signed.auth_type == "REST-HEADER");

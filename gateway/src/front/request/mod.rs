@@ -78,6 +78,8 @@ pub(crate) struct Head {
 pub(crate) struct Extras {
     /// All headers that were not ignored, one value each.
     pub(crate) headers: HeaderMap,
+    /// Whether they include those that created the request's upload.
+    pub(crate) has_upload_headers: bool,
     /// The response headers that `response-*` parameters ask for.
     pub(crate) overrides: HeaderMap,
     /// The trailers of a chunked body.
@@ -240,6 +242,7 @@ impl Head {
         *request.headers_mut() = headers::for_s3s(&headers);
         let linked_key = self.key().filter(|_| operation.has(Flag::ReturnsUrl));
         let extras = Extras {
+            has_upload_headers: false,
             headers,
             overrides,
             trailers: payload.trailers(),

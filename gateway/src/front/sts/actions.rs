@@ -231,7 +231,7 @@ impl StsRequest<'_> {
             expires_s: (now + duration).min(key_expires_s.unwrap_or(i64::MAX)),
             source,
             role,
-            policy: self.parameters.policy(self.backend.is_level_3())?,
+            policy: self.parameters.policy(self.backend.view.root().level)?,
         };
         let token = self
             .backend

@@ -117,10 +117,8 @@ impl Transaction<'_> {
     fn check_policy(&self, policy: &Policy, place: Place<'_>) -> Result<(), AdminError> {
         let reviewed = policy.admit(place, self.directory);
         reviewed.map_err(|error| AdminError::bad_request(format!("invalid policy: {error}")))?;
-        match policy.needs_level_3() {
-            true => self.require_level_3("an action, a resource or a key of this policy"),
-            false => Ok(()),
-        }
+        let feature = "an action, a resource or a key of this policy";
+        super::extract::require_level(self.view, Level::new(policy.level()), feature)
     }
 
     /// [`Self::check_policy`] for the text of an identity policy.
