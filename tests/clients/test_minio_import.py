@@ -75,7 +75,8 @@ class Move:
 
 
 @pytest.fixture
-def move(tmp_path):
+def move(tmp_path, request):
+    flags = getattr(request, "param", "").split()
     with socket.create_server(("127.0.0.1", 0)) as free:
         address = f"127.0.0.1:{free.getsockname()[1]}"
     env = {
@@ -96,7 +97,7 @@ def move(tmp_path):
     command = [os.environ["MINIO"], "server", "data", "--address", address, "--quiet"]
     with (
         cluster.background(command, tmp_path / "minio", is_ready, env),
-        cluster.start(tmp_path / "cluster") as server,
+        cluster.start(tmp_path / "cluster", *flags) as server,
     ):
         yield Move(tmp_path, f"http://{address}", server)
 
@@ -239,6 +240,27 @@ def test_a_minio_is_moved_while_it_takes_writes(move):
     minio_identities.compare(move.url, move.server.url(), dry_run)
 
 
+def test_a_policy_that_refuses_the_parts_of_an_upload_on_minio_refuses_them_here(move):
+    export, policy, alias = move.folder / "iam.zip", move.folder / "p.json", minio_identities.ALIAS
+    encrypted = {"StringEquals": {"s3:x-amz-server-side-encryption": ["AES256"]}}
+    allow = minio_identities.statement("Allow", "PutObject", "data/*", Condition=encrypted)
+    policy.write_text(minio_identities.document([allow]))
+    move.old.create_bucket(Bucket="data")
+    move.mc("admin", "user", "add", alias, "writer", "a-password")
+    move.mc("admin", "policy", "create", alias, "encrypted", policy)
+    move.mc("admin", "policy", "attach", alias, "encrypted", "--user", "writer")
+    move.mc("admin", "cluster", "iam", "export", alias, "--output", export)
+    move.run("--identities", export, "--cut-over")
+    for url in (move.url, move.server.url()):
+        keys = {"aws_access_key_id": "writer", "aws_secret_access_key": "a-password"}
+        s3 = boto3.client("s3", endpoint_url=url, region_name="us-east-1", **keys)
+        at = {"Bucket": "data", "Key": "k"}
+        assert status_of(s3.put_object, **at) == 403
+        assert status_of(s3.put_object, **at, ServerSideEncryption="AES256") == 200
+        at["UploadId"] = s3.create_multipart_upload(**at, ServerSideEncryption="AES256")["UploadId"]
+        assert status_of(s3.upload_part, **at, PartNumber=1, Body=b"x") == 403, url
+
+
 def test_bad_input_changes_nothing_and_deletions_need_proof(move):
     old, new, export = move.old, move.new, move.folder / "iam.zip"
     for bucket in ("data", "taken"):
@@ -282,3 +304,12 @@ def test_a_cut_over_needs_the_identities_if_a_pass_has_imported_them(move):
     assert "earlier pass" in move.run()
     assert "--identities" in move.run("--cut-over", succeeds=False)
     move.run("--cut-over", "--identities", export)
+
+
+@pytest.mark.parametrize("move", ["--drives 1 --drive-capacity 64MiB"], indirect=True)
+def test_a_dry_run_warns_if_the_buckets_together_do_not_fit(move):
+    for bucket in ("one", "two"):
+        move.old.create_bucket(Bucket=bucket)
+        move.old.put_object(Bucket=bucket, Key="large", Body=bytes(140 << 20))
+    assert "does not fit: it needs 280" in move.run("--dry-run")
+    assert "does not fit" not in move.run("--dry-run", "--bucket", "one")

@@ -78,20 +78,32 @@ impl Progress {
     pub(crate) fn skip(&mut self, count: u64, reason: impl Display) {
         if count > 0 {
             self.skipped += count;
-            self.tally(count, &printable(&reason.to_string()));
+            self.tally(
+                count,
+                &format!("skipped: {}", printable(&reason.to_string())),
+            );
         }
+    }
+
+    /// Counts a failure as [`Self::skip`] does, in the note `COUNT failed: REASON`.
+    pub(crate) fn fail(&mut self, reason: &str) {
+        self.failed += 1;
+        self.tally(1, &format!("failed: {}", printable(reason)));
     }
 
     fn tally(&mut self, count: u64, reason: &str) {
         let tallies: Vec<_> = self.notes.iter().map_while(|note| tally_of(note)).collect();
         let find = |wanted: &str| tallies.iter().position(|(_, known)| *known == wanted);
         let reason = match find(reason) {
-            None if tallies.len() >= REASONS_MAX => "other reasons",
+            None if tallies.len() >= REASONS_MAX => match reason.starts_with("failed") {
+                true => "failed: other reasons",
+                false => "skipped: other reasons",
+            },
             _ => reason,
         };
         let (found, end) = (find(reason), tallies.len());
         let total = count.saturating_add(found.map_or(0, |index| tallies[index].0));
-        let note = format!("{total} skipped: {reason}");
+        let note = format!("{total} {reason}");
         match found {
             Some(index) => self.notes[index] = note,
             None => {
@@ -110,17 +122,18 @@ impl Progress {
         self.failed += other.failed;
         for note in &other.notes {
             match tally_of(note) {
-                Some((count, reason)) => self.tally(count, &printable(reason)),
+                Some((count, reason)) => self.tally(count, reason),
                 None => self.note(note),
             }
         }
     }
 }
 
-/// The count and the reason in a note that [`Progress::skip`] wrote.
+/// The count and the rest of a note that [`Progress::skip`] or [`Progress::fail`] wrote.
 fn tally_of(note: &str) -> Option<(u64, &str)> {
-    let (count, reason) = note.split_once(" skipped: ")?;
-    Some((count.parse().ok()?, reason))
+    let (count, rest) = note.split_once(' ')?;
+    let is_tally = rest.starts_with("skipped: ") || rest.starts_with("failed: ");
+    Some((count.parse().ok().filter(|_| is_tally)?, rest))
 }
 
 /// Escapes control characters, and cuts the middle out of a long text: the cause is at its end.

@@ -2,6 +2,7 @@
 
 mod identities;
 mod map;
+mod space;
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -366,6 +367,9 @@ impl Import<'_> {
             }
             for (bucket, pass) in passes {
                 let pass = self.finish(pass).await?;
+                if !args.dry_run {
+                    space::check(&self.client, pass.bytes).await;
+                }
                 job::verdict(&pass).unwrap_or_else(|error| fail(bucket, error));
                 let Some(copy) = self.copy_after(&pass).await? else {
                     continue;
@@ -380,6 +384,11 @@ impl Import<'_> {
                     Ok(()) => {}
                 }
             }
+        }
+        if args.dry_run {
+            let bytes = self.report.jobs.iter().map(|job| job.bytes);
+            let warning = space::check(&self.client, bytes.fold(0, u64::saturating_add)).await;
+            self.report.not_kept.extend(warning);
         }
         let failed = Vec::from_iter(failed).join(", ");
         ensure!(

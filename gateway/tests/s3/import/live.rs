@@ -181,6 +181,29 @@ async fn versions_and_markers_follow_in_order_and_are_mapped() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_dry_run_counts_every_key_that_it_cannot_keep_by_its_cause() {
+    let sites = Sites::start("s3://old", true).await;
+    for key in 0..40 {
+        sites.write(&format!("a/{key}"), "x").await;
+    }
+    sites.allow_reads_except("a/*").await;
+    for (skip_unreadable, verb) in [(false, "40 failed: "), (true, "40 skipped: ")] {
+        let options = PassOptions {
+            dry_run: true,
+            skip_unreadable,
+            ..PLAIN
+        };
+        let job = sites.ended(sites.start_pass(options).await.unwrap()).await;
+        let has = |words: &str| job.notes.iter().any(|note| note.contains(words));
+        assert!(
+            job.notes[0].starts_with(verb) && job.notes[0].contains("403"),
+            "{job:?}"
+        );
+        assert!(has("a/0: ") && has("logs name every key"), "{job:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_large_share_is_deleted_only_with_consent() {
     let sites = Sites::start("s3://old", false).await;
     for key in 0..30 {

@@ -11,6 +11,7 @@ use enfilade_remote::s3::Entry;
 use super::difference::{Difference, id_of, in_order, is_retained, original};
 use super::pass::Pass;
 use crate::jobs::{JobError, Progress};
+use crate::store::tier::name_of;
 use crate::store::{Change, class, replication};
 use crate::tasks::import::keys::VERSIONS_MAX;
 use crate::tasks::import::version::classify;
@@ -78,12 +79,21 @@ pub(super) async fn follow(pass: &Pass<'_>, found: &Difference) -> Result<Report
         }
         Err(Stop::LeftOut) => progress.skip(progress.scanned - progress.skipped, LEFT_OUT),
         Err(Stop::Error(JobError::Failed(cause))) => {
-            progress.failed += 1;
-            progress.note(format_args!("{name}: {cause}"));
+            let reason = name_loss(pass, progress, name, &cause);
+            progress.fail(&reason);
         }
         Err(Stop::Error(error)) => return Err(error),
     }
     Ok(report)
+}
+
+/// Names a key that cannot be kept as it is. A job has room for only the first few, so the log has
+/// them all. Returns the cause without the key, by which they are counted.
+fn name_loss(pass: &Pass<'_>, progress: &mut Progress, key: &str, cause: &str) -> String {
+    let source = name_of(pass.task.store(), pass.source.id);
+    tracing::warn!(source, ?key, ?cause, "an import cannot keep a key as it is");
+    progress.note(format_args!("{key}: {cause}"));
+    cause.replace(&format!("/{key}: "), "/*: ")
 }
 
 struct Key<'a> {
@@ -186,8 +196,9 @@ impl<'a> Key<'a> {
         if !self.pass.options.skip_unreadable {
             return Err(failed(cause));
         }
-        self.report.progress.skip(count, LEFT_OUT);
-        (self.report.progress).note(format_args!("{}: {cause}", self.found.key));
+        let progress = &mut self.report.progress;
+        let reason = name_loss(self.pass, progress, &self.found.key, cause);
+        progress.skip(count, format_args!("{LEFT_OUT}: {reason}"));
         Ok(())
     }
 
@@ -196,7 +207,9 @@ impl<'a> Key<'a> {
             if !self.pass.options.accept_loss {
                 return Err(failed(format!("it would lose {loss}")));
             }
-            self.report.progress.skip(1, loss);
+            let progress = &mut self.report.progress;
+            let reason = name_loss(self.pass, progress, &self.found.key, &loss);
+            progress.skip(1, reason);
         }
         Ok(())
     }

@@ -24,6 +24,9 @@ use crate::tasks::import::version::Source;
 /// 300 MB at the largest metadata size. The keys beyond them are listed a second time.
 const BACKLOG_MAX: usize = 20_000;
 
+/// The keys for which the notes of a job certainly have room.
+const NAMED_MAX: u64 = 8;
+
 /// The handler of [`JobSpec::CatchUp`].
 pub(crate) fn handler(spec: &JobSpec) -> Option<Box<dyn DynHandler>> {
     let JobSpec::CatchUp {
@@ -285,6 +288,9 @@ impl Pass<'_> {
         let mut failed = 0;
         self.task.progress(|progress| {
             failed = progress.failed;
+            if progress.failed + progress.skipped > NAMED_MAX {
+                progress.note_latest("the gateways' logs name every key that cannot be kept");
+            }
             let totals = [
                 (at.deleted, "deletions"),
                 (at.amended, "changes of tags or locks"),
