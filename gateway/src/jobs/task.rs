@@ -120,8 +120,14 @@ impl TaskContext {
         let (store, spec) = (self.store(), &self.job.record.spec);
         let concerns = |tier: &Arc<Remote>| spec.remote().is_none_or(|id| id == tier.id);
         let mut tiers = store.remotes.all().into_iter().filter(concerns);
-        let moves = matches!(spec, JobSpec::Move { .. } | JobSpec::Rules { .. });
-        (spec.writes_to_tiers() || moves) && tiers.any(|tier| takes_packs(store, &tier))
+        let shares_requests = matches!(
+            spec,
+            JobSpec::Move { .. }
+                | JobSpec::Rules { .. }
+                | JobSpec::Audit { deep: true, .. }
+                | JobSpec::Queue(Queue::Manifests(_))
+        );
+        (spec.writes_to_tiers() || shares_requests) && tiers.any(|tier| takes_packs(store, &tier))
     }
 
     /// The storage classes and pools.

@@ -23,14 +23,19 @@ pub(super) fn unpack(bucket: &Bucket) -> Vec<String> {
         let bitmaps: Vec<Vec<u8>> = bitmaps.collect();
         let [data, index] = ["data", "index"].map(|it| bucket.object(&format!("{folder}/{it}")));
         let table = index.clone().or(data.clone()).unwrap_or_default();
+        let shared = |name: &String| {
+            let file = name.strip_prefix(&folder)?.strip_prefix('/')?;
+            hex::decode(file.strip_suffix(".deleted")?).ok()
+        };
+        let tombstones = Vec::from_iter(names.iter().filter_map(shared));
         let is_live = |slot: &usize| {
-            let is_marked = |bitmap: &Vec<u8>| bitmap[slot / 8] & 0x80 >> (slot % 8) != 0;
             let len = table.get(16 + 12 * slot..20 + 12 * slot);
-            len.is_some_and(|len| len != [0; 4]) && !bitmaps.iter().any(is_marked)
+            len.is_some_and(|len| len != [0; 4]) && !is_in(&bitmaps, *slot)
         };
         let mut members = Vec::new();
         for slot in (0..256).filter(is_live) {
-            let is_deleted = names.contains(&format!("{folder}/{slot:03}.deleted"));
+            let is_deleted =
+                names.contains(&format!("{folder}/{slot:03}.deleted")) || is_in(&tombstones, slot);
             let parts = [
                 ("0", data.is_some()),
                 ("json", index.is_some()),
@@ -46,4 +51,8 @@ pub(super) fn unpack(bucket: &Bucket) -> Vec<String> {
         }
     }
     names.into_iter().collect()
+}
+
+fn is_in(bitmaps: &[Vec<u8>], slot: usize) -> bool {
+    (bitmaps.iter()).any(|bitmap| bitmap[slot / 8] & 0x80 >> (slot % 8) != 0)
 }

@@ -10,7 +10,7 @@ use enfilade_placement::{BucketId, ClusterId, Incarnation, Stamp};
 use enfilade_remote::{Listed, RemoteError, TierStore};
 use futures::{StreamExt, TryStreamExt, stream};
 
-use super::pack::{self, Part};
+use super::pack::{self, Folder, Part};
 use crate::path::types::TierError;
 
 /// Stored bytes in a block.
@@ -97,7 +97,8 @@ pub(crate) enum Component {
 
 impl Component {
     /// The name of this object of the copy `name`. A member of a pack shares the object of its
-    /// chunk, and has one for its manifest only once that has changed.
+    /// chunk, and has one for its manifest only once that has changed. It may share its tombstone
+    /// too, so use [`find`] to look for one.
     pub(crate) fn object(self, name: &str) -> String {
         let stem = match (pack::member(name), self) {
             (Some((pack, _)), Self::Chunk(_)) => return Part::Data.object(pack),
@@ -251,6 +252,12 @@ impl Trailer {
 /// # Errors
 /// `Damaged` if it is missing.
 pub(crate) async fn find(store: &TierStore, name: &str, part: Component) -> Result<(), TierError> {
+    if let (Some((pack, slot)), Component::Tombstone) = (pack::member(name), part) {
+        return match Folder::list(store, pack).await?.released.contains(slot) {
+            true => Ok(()),
+            false => Err(TierError::Damaged(format!("{name} has no tombstone"))),
+        };
+    }
     let found = store.head(&part.object(name)).await.map(drop);
     let needs_index = match (&found, part) {
         (Ok(()), Component::Chunk(_)) | (Err(RemoteError::NotFound(_)), Component::Manifest) => {

@@ -8,10 +8,10 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
-use enfilade_remote::{RemoteError, TierStore};
+use enfilade_remote::{Listed, RemoteError, TierStore};
 use futures::TryStreamExt as _;
 
-use super::format::{CHUNK_LEN, CopyName, OBJECTS, crc64};
+use super::format::{CHUNK_LEN, Component, CopyName, OBJECTS, crc64};
 use crate::path::types::TierError;
 
 /// Versions with fewer stored bytes are packed.
@@ -56,6 +56,43 @@ pub(crate) fn folder(pack: &str) -> String {
     format!("{OBJECTS}{}/{pack}", pack.get(..2).unwrap_or("00"))
 }
 
+/// The name of the tombstone that some members share, from level 4.
+pub(crate) fn shared_tombstone(pack: &str, slots: Slots) -> String {
+    format!("{}/{}.deleted", folder(pack), hex::encode(slots.0))
+}
+
+/// The members whose tombstone an object in a pack's folder is.
+pub(crate) fn released_by(object: &str) -> Slots {
+    let file = object.rsplit('/').next().unwrap_or_default();
+    match file.strip_suffix(".deleted").unwrap_or_default() {
+        slot if slot.len() == 3 => slot.parse().into_iter().collect(),
+        bitmap => Slots::parse(bitmap),
+    }
+}
+
+/// The objects in the folder of a pack.
+pub(crate) struct Folder {
+    pub(crate) objects: BTreeMap<String, Listed>,
+    /// The members that have a tombstone. Only a listing shows a shared one.
+    pub(crate) released: Slots,
+}
+
+impl Folder {
+    pub(crate) async fn list(store: &TierStore, pack: &str) -> Result<Self, RemoteError> {
+        let listing = store.list(&folder(pack), None);
+        let named = listing.map_ok(|listed| (listed.name.clone(), listed));
+        let objects: BTreeMap<_, _> = named.try_collect().await?;
+        let released = objects.keys().flat_map(|name| released_by(name).iter());
+        let released = released.collect();
+        Ok(Self { objects, released })
+    }
+
+    /// Whether the member `name` has a manifest that replaces the one in the index.
+    pub(crate) fn has_manifest(&self, name: &str) -> bool {
+        self.objects.contains_key(&Component::Manifest.object(name))
+    }
+}
+
 /// One of the two objects of a pack.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Part {
@@ -93,6 +130,16 @@ pub(crate) type Members = BTreeMap<u8, (Bytes, u64)>;
 pub(crate) struct Slots(pub(crate) [u8; SLOTS / 8]);
 
 impl Slots {
+    /// Reads 64 hexadecimal digits. Any other text is the empty set.
+    pub(crate) fn parse(text: &str) -> Self {
+        let mut slots = Self::default();
+        hex::decode_to_slice(text, &mut slots.0).map_or(Self::default(), |()| slots)
+    }
+
+    pub(crate) fn iter(self) -> impl Iterator<Item = u8> {
+        (0..=u8::MAX).filter(move |slot| self.contains(*slot))
+    }
+
     pub(crate) const fn contains(self, slot: u8) -> bool {
         self.0[slot as usize / 8] & 0x80 >> (slot % 8) != 0
     }
@@ -287,6 +334,21 @@ mod tests {
             assert_eq!(CopyName::parse(&format!("{PACK}{suffix}")), None);
         }
         assert!(parse(PACK).is_some() && parse(PACK.trim_end_matches('p')).is_none());
+    }
+
+    #[test]
+    fn the_name_of_a_tombstone_gives_its_members() {
+        let slots = Slots::from_iter([0, 9, 255]);
+        let shared = shared_tombstone(PACK, slots);
+        let golden = include_str!("../../tiering/golden/level4-tombstone.txt");
+        assert_eq!(shared, golden.trim_end());
+        assert_eq!(released_by(&shared), slots);
+        let own = Component::Tombstone.object(&member_name(PACK, 7));
+        assert_eq!(released_by(&own), Slots::from_iter([7]));
+        let spoilt = shared.replace("01.deleted", "0g.deleted");
+        for other in ["007.json", "256.deleted", "ff.deleted", "data", &spoilt] {
+            assert!(released_by(other).is_empty(), "{other}");
+        }
     }
 
     #[test]

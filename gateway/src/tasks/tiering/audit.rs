@@ -266,6 +266,7 @@ impl Pass<'_> {
         };
         let check = Check {
             task: self.task,
+            tier: self.job.tier,
             tier_store: &self.tier_store,
             name: subject.name,
             key: &subject.at.key,

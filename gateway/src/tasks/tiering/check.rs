@@ -1,14 +1,16 @@
 //! Checks the data of a copy on its tier, with as few downloads as the caller allows.
 
+use enfilade_core::api::residency::RemoteId;
 use enfilade_remote::{Access, Listed, RemoteError, Seal, Stored, TierStore};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 
 use super::inventory::exists;
+use super::members::download_together;
 use crate::jobs::TaskContext;
 use crate::path::types::TierError;
 use crate::store::tier::format::{self, Component};
 use crate::store::tier::pack::{self, Part, Table};
-use crate::store::tier::read::BlockReader;
+use crate::store::tier::read::{BlockReader, open_member};
 
 /// The chunks of one copy that are checked at once. Each is streamed, and holds one block.
 const IN_FLIGHT: usize = 8;
@@ -16,6 +18,7 @@ const IN_FLIGHT: usize = 8;
 /// A copy to check.
 pub(super) struct Check<'a> {
     pub(super) task: &'a TaskContext,
+    pub(super) tier: RemoteId,
     pub(super) tier_store: &'a TierStore,
     pub(super) name: &'a str,
     pub(super) key: &'a str,
@@ -27,10 +30,10 @@ pub(super) struct Check<'a> {
     pub(super) shared: Option<ChunkState>,
 }
 
-/// What a HEAD tells about a chunk.
+/// The state of a chunk, from a HEAD request.
 pub(super) type ChunkState = (Access, Seal);
 
-/// What is known about the data of a pack without a download.
+/// The state of the data of a pack, without a download.
 pub(super) struct PackData {
     stored: Stored,
     /// Read only if the data is online and has no checksum.
@@ -125,6 +128,18 @@ impl Check<'_> {
         Ok((stored.access, stored.seal))
     }
 
+    /// Whether a download that the members of a pack share shows this one to be intact.
+    async fn is_intact_member(&self) -> bool {
+        let Some((pack, slot)) = pack::member(self.name) else {
+            return false;
+        };
+        let Ok(Ok(members)) = download_together(self.task, self.tier, (pack, slot)).await else {
+            return false;
+        };
+        let open = |chunk| open_member(self.task.store(), self.name, self.len, chunk);
+        members.chunks.get(&slot).cloned().and_then(open).is_some()
+    }
+
     async fn chunk(&self, index: u64, known: Option<ChunkState>) -> Result<bool, TierError> {
         let (tier_store, name) = (self.tier_store, self.name);
         let object = Component::Chunk(index).object(name);
@@ -139,6 +154,9 @@ impl Check<'_> {
         }
         if access == Access::Online && (seal == Seal::Broken || (self.downloads)(seal)) {
             self.task.pace(len).await;
+            if known.is_some() && self.is_intact_member().await {
+                return Ok(true);
+            }
             let range = format::chunk_range(self.len, index);
             let mut blocks =
                 BlockReader::new(tier_store.clone(), name, self.len, range).into_stream();

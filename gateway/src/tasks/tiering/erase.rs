@@ -1,4 +1,4 @@
-//! Deletes copies from a tier.
+//! Writes the tombstones of copies, and deletes copies from a tier.
 //!
 //! A member of a pack is only marked. Its bytes go with the pack's last member, or when
 //! [`super::repack`] rewrites the pack.
@@ -6,31 +6,75 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use enfilade_core::api::level::Level;
 use enfilade_core::api::residency::RemoteId;
 use enfilade_remote::{RemoteError, TierStore};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 
-use super::inventory::{exists, insist};
-use super::members::{Folder, SHARED_MIN};
+use super::inventory::insist;
 use crate::jobs::{JobError, TaskContext};
 use crate::path::types::TierError;
 use crate::store::tier::format::{self, Component, DELETES_IN_FLIGHT};
-use crate::store::tier::pack::{self, Part, Slots, Table};
+use crate::store::tier::pack::{self, Folder, Part, Slots, Table};
 
 /// The folder of the marks. A mark is empty, and named by its pack and a bitmap of slots.
 pub(super) const MARKS: &str = "erase/";
 
+/// Writes the tombstone of a released copy. The members of a pack that are released at about the
+/// same time share one.
+pub(super) async fn release(
+    task: &TaskContext,
+    tier: RemoteId,
+    name: &str,
+) -> Result<(), JobError> {
+    let Some((pack, slot)) = pack::member(name).filter(|_| shares_tombstones(task)) else {
+        let tier_store = task.store().remotes.owned_tier(tier).await?;
+        return Ok((tier_store.write(&Component::Tombstone.object(name), Bytes::new())).await?);
+    };
+    let write = |items: BTreeMap<u8, Vec<Bytes>>| {
+        let slots = items.into_values().flatten().flatten().collect();
+        write_tombstones(task, tier, pack, slots)
+    };
+    let seat = task.seat(format!("{tier}/release/{pack}"), 0);
+    Box::pin(seat.fill(&task.store().env, vec![vec![slot].into()], write)).await
+}
+
+fn shares_tombstones(task: &TaskContext) -> bool {
+    Level::new(task.store().view.root().level) >= Level::FOURTH
+}
+
+async fn write_tombstones(
+    task: &TaskContext,
+    tier: RemoteId,
+    pack: &str,
+    slots: Slots,
+) -> Result<(), JobError> {
+    let own = |slot| Component::Tombstone.object(&pack::member_name(pack, slot));
+    let mut objects = Vec::from_iter(slots.iter().map(own));
+    if objects.len() > 1 && shares_tombstones(task) {
+        objects = vec![pack::shared_tombstone(pack, slots)];
+    }
+    let write = |object: String| async move {
+        let tier_store = task.store().remotes.owned_tier(tier).await?;
+        Ok(tier_store.write(&object, Bytes::new()).await?)
+    };
+    let writes = stream::iter(objects).map(write);
+    (writes
+        .buffer_unordered(DELETES_IN_FLIGHT)
+        .boxed()
+        .try_collect())
+    .await
+}
+
 /// Deletes a copy that nothing may need any more.
 pub(super) async fn erase(task: &TaskContext, tier: RemoteId, name: &str) -> Result<(), JobError> {
     let tier_store = task.store().remotes.owned_tier(tier).await?;
-    let Some(member) = pack::member(name) else {
-        return Ok(format::delete_copy(&tier_store, name).await?);
-    };
-    // The tombstone keeps the member from being recovered meanwhile.
-    if !exists(&tier_store, name, Component::Tombstone).await? {
-        (tier_store.write(&Component::Tombstone.object(name), Bytes::new())).await?;
+    match pack::member(name) {
+        Some(member) => mark(task, tier, member, Tombstone::Supplied)
+            .await
+            .map(drop),
+        None => Ok(format::delete_copy(&tier_store, name).await?),
     }
-    mark(task, tier, member, Tombstone::Known).await.map(drop)
 }
 
 /// Deletes a member of a pack if its tombstone is found at the first attempt. Returns whether it
@@ -48,7 +92,9 @@ pub(super) async fn erase_if_released(
 
 #[derive(Clone, Copy)]
 enum Tombstone {
-    Known,
+    /// It is written if it is missing. It keeps the member from being recovered until its erasure.
+    Supplied,
+    /// Without it, the member is left alone.
     Expected,
 }
 
@@ -60,14 +106,17 @@ async fn mark(
     tombstone: Tombstone,
 ) -> Result<bool, JobError> {
     let write = |items: BTreeMap<u8, Vec<Bytes>>| async move {
-        let slots = |kind: Tombstone| {
-            let of_kind = items.values().filter(|item| item[0][1] == kind as u8);
-            Vec::from_iter(of_kind.map(|item| item[0][0]))
-        };
-        let (known, expected) = (slots(Tombstone::Known), slots(Tombstone::Expected));
         let remotes = &task.store().remotes;
-        let found = with_tombstones(&remotes.tier(tier).await?, pack, expected).await?;
-        let marked = Slots::from_iter(known.into_iter().chain(found));
+        let folder = Folder::list(&remotes.tier(tier).await?, pack).await?;
+        let (mut marked, mut missing) = (Vec::new(), Vec::new());
+        for item in items.values().flatten() {
+            let (slot, is_supplied) = (item[0], item[1] == Tombstone::Supplied as u8);
+            let is_released = folder.released.contains(slot);
+            marked.extend((is_released || is_supplied).then_some(slot));
+            missing.extend((!is_released && is_supplied).then_some(slot));
+        }
+        write_tombstones(task, tier, pack, Slots::from_iter(missing)).await?;
+        let marked = Slots::from_iter(marked);
         if !marked.is_empty() {
             let mark = format!("{MARKS}{pack}/{}", hex::encode(marked.0));
             (remotes.owned_tier(tier).await?.write(&mark, Bytes::new())).await?;
@@ -81,33 +130,9 @@ async fn mark(
     Ok(marked.contains(slot))
 }
 
-/// Those of `slots` that have a tombstone.
-async fn with_tombstones(
-    tier_store: &TierStore,
-    pack: &str,
-    slots: Vec<u8>,
-) -> Result<Vec<u8>, TierError> {
-    let folder = match slots.len() < SHARED_MIN {
-        true => None,
-        false => Some(Folder::list(tier_store, pack).await?),
-    };
-    let mut found = Vec::new();
-    for slot in slots {
-        let name = pack::member_name(pack, slot);
-        let has_tombstone = match &folder {
-            Some(folder) => folder.has(&name, Component::Tombstone),
-            None => exists(tier_store, &name, Component::Tombstone).await?,
-        };
-        found.extend(has_tombstone.then_some(slot));
-    }
-    Ok(found)
-}
-
 /// The slots that a mark names.
 pub(super) fn marked_by(mark: &str) -> impl Iterator<Item = u8> + use<> {
-    let (mut slots, text) = (Slots::default(), mark.rsplit('/').next());
-    let is_valid = hex::decode_to_slice(text.unwrap_or_default(), &mut slots.0).is_ok();
-    (0..=u8::MAX).filter(move |slot| is_valid && slots.contains(*slot))
+    Slots::parse(mark.rsplit('/').next().unwrap_or_default()).iter()
 }
 
 /// Deletes what remains of a pack whose members are all marked.
@@ -203,11 +228,14 @@ impl<'a> MarkedPack<'a> {
         } else if table.is_none() {
             // The pack was never written or is lost, so other members may have records. Their
             // manifests stay. The tombstones that a repack has left go.
-            let own = self.of_deleted(Component::Manifest);
-            let others = rest.iter().filter(|it| !own.contains(*it));
-            let slots = others.filter_map(|it| it.strip_suffix("json").map(str::to_owned));
-            let slots = Vec::from_iter(slots);
-            rest.retain(|object| !slots.iter().any(|slot| object.starts_with(slot)));
+            let manifest = |slot| Component::Manifest.object(&pack::member_name(name, slot));
+            let others = (0..=u8::MAX).filter(|slot| !self.deleted.contains(slot));
+            let kept = Slots::from_iter(others.filter(|slot| rest.contains(&manifest(*slot))));
+            let manifests = BTreeSet::from_iter(kept.iter().map(manifest));
+            rest.retain(|object| {
+                let mut released = pack::released_by(object).iter();
+                !manifests.contains(object) && !released.any(|slot| kept.contains(slot))
+            });
         }
         // The index goes last, because the members of archived data cannot be listed without it.
         let (index, data) =

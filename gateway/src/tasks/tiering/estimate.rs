@@ -154,7 +154,8 @@ pub(super) async fn check(
     let (visits, slots) =
         Box::pin(seat.fill(&task.store().env, vec![vec![slot].into()], count)).await?;
     let table = TABLE_LEN as u64;
-    let mut charge = match visits >= SHARED_MIN as u64 {
+    let is_shared = visits >= SHARED_MIN as u64;
+    let mut charge = match is_shared {
         // The listing, the marker, the index and a HEAD.
         true => Charge {
             milli_writes: 1000u64.div_ceil(visits),
@@ -162,15 +163,18 @@ pub(super) async fn check(
             down: (table + slots * MANIFEST_LEN) / visits,
             ..Charge::default()
         },
+        // The listing that shows no tombstone, and the reads of its data and its manifest.
         false => Charge {
-            milli_reads: 7000,
+            milli_writes: 1000,
+            milli_reads: 6000,
             down: table + MANIFEST_LEN,
             ..Charge::default()
         },
     };
     if reads_back && len > 0 {
-        charge.milli_reads += 2000;
-        charge.down += table + format::encoded_len(len);
+        let sharers = if is_shared { visits } else { 1 };
+        charge.milli_reads += 2000u64.div_ceil(sharers);
+        charge.down += table / sharers + format::encoded_len(len);
     }
     Ok(charge)
 }

@@ -2,13 +2,12 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
 use enfilade_core::api::key::ObjectKey;
 use enfilade_core::api::residency::{RemoteId, Restore};
 use enfilade_core::api::work::{Item, OutboxEntry, Queue};
 use enfilade_core::bugs::Bug;
 
-use super::erase::{delete_pack_if_empty, erase, erase_if_released};
+use super::erase::{delete_pack_if_empty, erase, erase_if_released, release};
 use super::inventory::{has_lasting, outlives_release};
 use super::locks::{apply_lift, is_locked_on_tier};
 use super::repack::Repack;
@@ -92,10 +91,8 @@ impl Manifests {
                     task.skip(LOCKED_ON_TIER);
                     return Ok(());
                 }
-                let tier_store = store.remotes.owned_tier(self.0).await?;
-                let tombstone = Component::Tombstone.object(&name);
                 match confirmed {
-                    true => tier_store.write(&tombstone, Bytes::new()).await?,
+                    true => release(task, self.0, &name).await?,
                     // No read depends on a copy that was never confirmed.
                     false => erase(task, self.0, &name).await?,
                 }

@@ -218,7 +218,7 @@ async fn copies_of(
     } = Reading::of(tier_store, pack).await?;
     let find = |part: Part| {
         let names = [part.object(pack), part.spare(pack)];
-        names.iter().find_map(|name| folder.0.get(name))
+        names.iter().find_map(|name| folder.objects.get(name))
     };
     let (data, index) = (find(Part::Data), find(Part::Index));
     let mut members = BTreeMap::new();
@@ -238,7 +238,7 @@ async fn copies_of(
         for slot in table.slots.into_keys() {
             let member = members.entry(slot).or_insert_with(|| new(slot));
             member.has_manifest = index.is_some();
-            if !folder.has(&member.name, Component::Manifest) {
+            if !folder.has_manifest(&member.name) {
                 member.indexed = indexed.remove(&slot).map(Box::new);
             }
             (member.chunks, member.chunk) = (data.is_some().into(), data.cloned());
@@ -249,21 +249,19 @@ async fn copies_of(
         member.bytes = data.map_or(0, |data| data.len / share);
         member.modified_ms = data.or(index).map_or(0, |object| object.modified_ms);
     }
-    for object in folder.0.values() {
+    for object in folder.objects.values() {
         let file = object.name.rsplit('/').next().unwrap_or_default();
-        let Some(slot) = file.get(..3).and_then(|slot| slot.parse().ok()) else {
-            continue;
-        };
-        let is_it = |it: &Component| it.object(&pack::member_name(pack, slot)) == object.name;
-        match [Component::Manifest, Component::Tombstone]
-            .into_iter()
-            .find(is_it)
-        {
-            Some(component) if !is_whole || members.contains_key(&slot) => {
+        let describes = |slot: &u8| Component::Manifest.object(&new(*slot).name) == object.name;
+        let described = file.get(..3).and_then(|slot| slot.parse().ok());
+        let manifest = described
+            .filter(describes)
+            .map(|it| (it, Component::Manifest));
+        let tombstones = pack::released_by(&object.name).iter();
+        for (slot, component) in (tombstones.map(|it| (it, Component::Tombstone))).chain(manifest) {
+            if !is_whole || members.contains_key(&slot) {
                 let member = members.entry(slot).or_insert_with(|| new(slot));
                 member.add(component, object.clone());
             }
-            _ => {}
         }
     }
     Ok(members.into_values().collect())

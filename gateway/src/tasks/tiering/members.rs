@@ -8,8 +8,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use enfilade_core::api::residency::RemoteId;
-use enfilade_remote::{Listed, RemoteError, TierStore};
-use futures::TryStreamExt as _;
+use enfilade_remote::{RemoteError, TierStore};
 use parking_lot::Mutex;
 use tokio::sync::OnceCell;
 
@@ -17,32 +16,17 @@ use super::check::PackData;
 use super::manifest::{self, Manifest};
 use crate::jobs::{JobError, TaskContext};
 use crate::path::types::TierError;
-use crate::store::tier::format::{Component, crc64};
-use crate::store::tier::pack::{self, OBJECT_MAX, Part, Slots, Table};
+use crate::store::tier::format::crc64;
+use crate::store::tier::pack::{self, Folder, OBJECT_MAX, Part, Slots, Table};
+use crate::store::tier::shared::Members;
 
 /// The fewest members that share a reading. A listing and an index cost as much as 50 small reads,
-/// and a member by itself takes seven.
-pub(super) const SHARED_MIN: usize = 8;
+/// and a member by itself as much as 19.
+pub(super) const SHARED_MIN: usize = 3;
 
 /// The most packs that a scan has begun and not finished, at about 150 bytes each: 40 MB for 67
 /// million members. It examines the members of further packs one by one.
 const OPEN_MAX: usize = 1 << 18;
-
-/// The objects in the folder of a pack, by name.
-pub(super) struct Folder(pub(super) BTreeMap<String, Listed>);
-
-impl Folder {
-    pub(super) async fn list(tier_store: &TierStore, pack: &str) -> Result<Self, RemoteError> {
-        let listing = tier_store.list(&pack::folder(pack), None);
-        let named = listing.map_ok(|listed| (listed.name.clone(), listed));
-        named.try_collect().await.map(Self)
-    }
-
-    /// Whether the member `name` has this object.
-    pub(super) fn has(&self, name: &str, component: Component) -> bool {
-        self.0.contains_key(&component.object(name))
-    }
-}
 
 /// The folder and the index of a pack.
 pub(super) struct Reading {
@@ -57,7 +41,7 @@ impl Reading {
     pub(super) async fn of(tier_store: &TierStore, pack: &str) -> Result<Self, TierError> {
         let folder = Folder::list(tier_store, pack).await?;
         let (object, mut index) = (Part::Index.object(pack), Bytes::new());
-        if folder.0.contains_key(&object) {
+        if folder.objects.contains_key(&object) {
             index = match tier_store.get_bytes(&object, OBJECT_MAX).await {
                 Err(
                     RemoteError::NotFound(_) | RemoteError::Changed(_) | RemoteError::Archived(_),
@@ -82,9 +66,10 @@ impl Reading {
 
     /// The manifest of a member that has neither a tombstone nor a later manifest.
     pub(super) fn unchanged(&self, slot: u8) -> Option<&Manifest> {
-        let has = |manifest: &Manifest, component| self.folder.has(&manifest.name, component);
         let found = self.indexed.get(&slot);
-        found.filter(|it| !has(it, Component::Tombstone) && !has(it, Component::Manifest))
+        found.filter(|it| {
+            !self.folder.released.contains(slot) && !self.folder.has_manifest(&it.name)
+        })
     }
 
     /// The slots of all such members.
@@ -114,6 +99,21 @@ pub(super) async fn read_together(
     };
     let seat = task.seat(format!("{tier}/check/{pack}"), 0);
     Box::pin(seat.fill(&task.store().env, Vec::new(), read)).await
+}
+
+/// Downloads a member together with the others of its pack that the task wants now.
+pub(super) async fn download_together(
+    task: &TaskContext,
+    tier: RemoteId,
+    (pack, slot): (&str, u8),
+) -> Result<Result<Arc<Members>, TierError>, JobError> {
+    let download = |visits: BTreeMap<u8, Vec<Bytes>>| async move {
+        let slots = visits.into_values().flatten().collect::<Vec<_>>().concat();
+        let members = Members::download(task.store(), tier, pack, &slots).await;
+        Ok(members.map(Arc::new))
+    };
+    let seat = task.seat(format!("{tier}/download/{pack}"), 0);
+    Box::pin(seat.fill(&task.store().env, vec![vec![slot].into()], download)).await
 }
 
 /// The members that a scan has found in order before it has reached them, so that it reads each

@@ -447,6 +447,7 @@ impl<'a> Version<'a> {
             .unzip();
         let check = Check {
             task: self.task,
+            tier,
             tier_store,
             name: &copy.name,
             key: &self.at.key,

@@ -1,9 +1,7 @@
 //! Writes the stored bytes of a remote version to new blobs and attaches them to its record.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use bytes::Bytes;
 use enfilade_core::api::command::KeyOp;
 use enfilade_core::api::extension::{Amendment, Extension, NewContent};
 use enfilade_core::api::query::FetchedObject;
@@ -13,6 +11,7 @@ use enfilade_placement::{RequestId, UploadId, VolumeKind};
 
 use super::archive::{await_online, needs_restore};
 use super::estimate;
+use super::members::download_together;
 use super::place::{Version, refused};
 use crate::jobs::JobError;
 use crate::jobs::relocation::{
@@ -145,15 +144,7 @@ async fn read_member(
     else {
         return Ok(None);
     };
-    let download = |visits: BTreeMap<u8, Vec<Bytes>>| async move {
-        let slots = visits.into_values().flatten().collect::<Vec<_>>().concat();
-        let members = Members::download(store, copy.remote, pack, &slots).await;
-        Ok(members.map(Arc::new))
-    };
-    let seat = version
-        .task
-        .seat(format!("{}/recall/{pack}", copy.remote), 0);
-    match Box::pin(seat.fill(&store.env, vec![vec![slot].into()], download)).await? {
+    match download_together(version.task, copy.remote, (pack, slot)).await? {
         Ok(members) => {
             let chunk = members.chunks.get(&slot).cloned();
             let source = chunk.and_then(|chunk| open_member(store, &copy.name, len, chunk));

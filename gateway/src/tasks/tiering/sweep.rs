@@ -3,14 +3,13 @@
 //! A whole copy that is inherited may be the only copy of a version that the metadata lacks.
 //! Unless it has a tombstone, it is reported and never deleted.
 
-use bytes::Bytes;
 use enfilade_core::api::key::ObjectKey;
 use enfilade_core::api::residency::RemoteId;
 use enfilade_placement::Stamp;
 use enfilade_remote::TierStore;
 use futures::future;
 
-use super::erase::erase;
+use super::erase::{erase, release};
 use super::inventory::{self, Descriptions, ListedCopy, Releases, Verdict, insist};
 use super::manifest::{BucketDescription, Manifest};
 use super::undone;
@@ -197,9 +196,7 @@ impl Pass<'_> {
                 "it holds a deleted version of {key:?} but has no tombstone; run with --repair"
             )));
         }
-        let tier_store = store.remotes.owned_tier(self.job.tier).await?;
-        let tombstone = Component::Tombstone.object(&copy.name);
-        tier_store.write(&tombstone, Bytes::new()).await?;
+        release(self.task, self.job.tier, &copy.name).await?;
         Ok(Verdict::Counted(copy.bytes))
     }
 

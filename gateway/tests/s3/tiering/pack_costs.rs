@@ -1,5 +1,6 @@
 //! The requests and bytes that packs cost.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -48,6 +49,15 @@ impl Cloud {
             .await;
         let (sweep, _) = self.cost(cluster, JobSpec::Sweep { tier, repair }).await;
         (copies + sweep, count)
+    }
+
+    /// Deletes keys with one request, and waits for their tombstones.
+    async fn delete_together(&self, keys: Range<usize>) {
+        let object = |key| format!("<Object><Key>{key}</Key></Object>");
+        let body = format!("<Delete>{}</Delete>", String::from_iter(keys.map(object)));
+        let delete = call("POST", "/data").query("delete", "").body(body);
+        self.fixture.client.send(delete).await.expect(200);
+        settle(&self.fixture.cluster).await;
     }
 
     /// The name of the tombstone of a key's copy.
@@ -156,20 +166,67 @@ async fn an_audit_finds_the_one_member_that_has_a_tombstone_or_a_corrupt_manifes
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_deleted_member_costs_only_its_tombstone() {
+async fn members_that_are_deleted_together_share_their_requests() {
     let cloud = Cloud::start(true, None).await;
-    cloud.fill(&[100; 100]).await;
+    cloud.fill(&[100; 200]).await;
     cloud.fixture.run(Migrate, CLOUD).await;
-    for key in 0..100 {
-        delete(&cloud, key).await;
-    }
-    settle(&cloud.fixture.cluster).await;
+    cloud.delete_together(0..200).await;
     let is_empty = || cloud.objects("").is_empty() && cloud.marks() == 0;
     cloud
         .pass_until("the pack is deleted", KEEP, is_empty)
         .await;
-    let (reads, _) = cloud.tier.served("HEAD objects/", "");
-    assert!(reads < 10, "{reads}");
+    let requests = ["HEAD objects/", "PUT objects/", "DELETE objects/"];
+    let requests = requests.map(|start| cloud.tier.served(start, "").0);
+    assert!(requests.iter().all(|count| *count < 10), "{requests:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_shared_tombstone_keeps_exactly_its_members_from_being_recovered() {
+    let cloud = Cloud::start(true, None).await;
+    cloud.fill(&[100; 20]).await;
+    cloud.fixture.run(Migrate, CLOUD).await;
+    let owner = remotes::owner_of(&cloud.fixture.cluster.gateway.view().root());
+    let (tier, dry_run) = (CLOUD, false);
+    let recover = || JobSpec::Recover { tier, dry_run };
+    let early = cloud.fixture.cluster.successor().await;
+    cloud
+        .hand_to(&early, |tier| tier.owner = owner.clone())
+        .await;
+    assert_eq!(cloud.cost(&early, recover()).await.1, 20);
+
+    cloud.delete_together(5..12).await;
+    assert_eq!(cloud.objects(".deleted").len(), 1);
+    assert_eq!(cloud.quick_audit().await.1, 13);
+    let (deep, repair) = (false, false);
+    let audit = finished(&early, JobSpec::Audit { tier, deep, repair }).await;
+    assert_eq!(audit.failed, 7, "{audit:#?}");
+    let late = cloud.fixture.cluster.successor().await;
+    cloud.hand_to(&late, |tier| tier.owner = owner).await;
+    assert_eq!(cloud.cost(&late, recover()).await.1, 13);
+    finished(&early, recover()).await;
+    for cluster in [early, late] {
+        let (_, copies) = cloud
+            .cost(&cluster, JobSpec::Audit { tier, deep, repair })
+            .await;
+        assert_eq!(copies, 13);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn members_share_the_downloads_of_a_read_back_and_of_a_deep_audit() {
+    let cloud = Cloud::start(false, None).await;
+    cloud.fill(&[1000; 200]).await;
+    cloud.fixture.run(Premigrate, CLOUD).await;
+    let before = cloud.tier.received();
+    assert_eq!(cloud.fixture.run(Migrate, CLOUD).await.objects, 200);
+    let requests = cloud.tier.received() - before;
+    assert!(requests <= 20, "{requests}");
+    let (cluster, tier, deep, repair) = (&cloud.fixture.cluster, CLOUD, true, false);
+    let audit = || JobSpec::Audit { tier, deep, repair };
+    let (requests, objects) = cloud.cost(cluster, audit()).await;
+    assert!(requests <= 20 && objects == 200, "{requests} {objects}");
+    cloud.tier.corrupt(&cloud.objects("/data")[0], 50_000);
+    assert_eq!(finished(cluster, audit()).await.failed, 1);
 }
 
 #[tokio::test(start_paused = true)]

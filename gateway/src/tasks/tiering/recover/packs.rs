@@ -7,11 +7,10 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 
 use super::Recovery;
 use crate::jobs::JobError;
-use crate::store::tier::format::Component;
 use crate::store::tier::is_ours;
-use crate::store::tier::pack::{self, Part};
+use crate::store::tier::pack::{self, Folder, Part};
 use crate::tasks::tiering::inventory::{IN_FLIGHT, ListedCopy, reference};
-use crate::tasks::tiering::members::{Folder, Reading};
+use crate::tasks::tiering::members::Reading;
 
 impl Recovery<'_> {
     /// Sets [`ListedCopy::is_unreleased`], in the order of `Releases::explain`: the records, the
@@ -36,8 +35,8 @@ impl Recovery<'_> {
         }
         for index in unreferenced {
             let member = &mut members[index];
-            member.is_unreleased = !self.releases.contains(member).await
-                && !folder.has(&member.name, Component::Tombstone);
+            let has_tombstone = (member.id.slot).is_some_and(|it| folder.released.contains(it));
+            member.is_unreleased = !self.releases.contains(member).await && !has_tombstone;
         }
         Ok(members)
     }
