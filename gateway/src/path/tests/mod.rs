@@ -11,7 +11,6 @@ mod pacing;
 mod pipeline;
 mod random;
 mod slow;
-mod speed;
 
 use std::ops::Range;
 use std::sync::Arc;
