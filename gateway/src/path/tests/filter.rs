@@ -17,13 +17,8 @@ use enfilade_placement::{EnclosureId, Stamp};
 use enfilade_query::Error;
 use enfilade_query::select::testing::case;
 use enfilade_query::select::{CsvInput, CsvOutput, Input, Output, Plan, Request, Scanner};
-use enfilade_storage_node::api::append::{AppendAck, AppendRequest};
 use enfilade_storage_node::api::error::ShardError;
-use enfilade_storage_node::api::filter::{FilterRequest, FilterResult};
-use enfilade_storage_node::api::read::{
-    FragmentRead, InventoryPage, InventoryRequest, ReadRequest,
-};
-use enfilade_storage_node::api::{Nodes, ShardClient};
+use enfilade_storage_node::client::hooked::{Call, Hook, hooked};
 use parking_lot::Mutex;
 
 use super::{Cluster, content, profile};
@@ -235,47 +230,21 @@ struct Calls {
     hung: Option<u32>,
 }
 
-struct Observed<T: ?Sized>(Arc<T>, u32, Arc<Mutex<Calls>>);
-
-impl Nodes for Observed<dyn Nodes> {
-    fn node(&self, enclosure: EnclosureId) -> Option<Arc<dyn ShardClient>> {
-        let node = self.0.node(enclosure)?;
-        Some(Arc::new(Observed(
-            node,
-            enclosure.get(),
-            Arc::clone(&self.2),
-        )))
-    }
-}
-
-impl Observed<dyn ShardClient> {
-    async fn enter(&self, counts: fn(&mut Calls) -> &mut BTreeMap<u32, u64>) {
-        *counts(&mut self.2.lock()).entry(self.1).or_default() += 1;
-        let hung = self.2.lock().hung;
-        if hung == Some(self.1) {
-            std::future::pending::<()>().await;
-        }
-    }
-}
+struct Observer(Arc<Mutex<Calls>>);
 
 #[async_trait]
-impl ShardClient for Observed<dyn ShardClient> {
-    async fn append(&self, request: AppendRequest) -> Result<AppendAck, ShardError> {
-        self.0.append(request).await
-    }
-
-    async fn read(&self, request: ReadRequest) -> Result<Vec<FragmentRead>, ShardError> {
-        self.enter(|calls| &mut calls.reads).await;
-        self.0.read(request).await
-    }
-
-    async fn inventory(&self, request: InventoryRequest) -> Result<InventoryPage, ShardError> {
-        self.0.inventory(request).await
-    }
-
-    async fn filter(&self, request: FilterRequest) -> Result<Vec<FilterResult>, ShardError> {
-        self.enter(|calls| &mut calls.filters).await;
-        self.0.filter(request).await
+impl Hook for Observer {
+    async fn before(&self, to: EnclosureId, call: Call<'_>) -> Result<(), ShardError> {
+        match call {
+            Call::Append(_) => return Ok(()),
+            Call::Read(_) => *self.0.lock().reads.entry(to.get()).or_default() += 1,
+            Call::Filter => *self.0.lock().filters.entry(to.get()).or_default() += 1,
+        }
+        let hung = self.0.lock().hung;
+        if hung == Some(to.get()) {
+            std::future::pending::<()>().await;
+        }
+        Ok(())
     }
 }
 
@@ -302,8 +271,9 @@ impl Table {
             read_bytes: 8 * UNIT,
             ..PathSettings::default()
         };
-        let (calls, nodes): (_, Arc<dyn Nodes>) = (Arc::default(), cluster.nodes.clone());
-        let nodes = Arc::new(Observed(nodes, 0, Arc::clone(&calls)));
+        let calls = Arc::default();
+        let observer = Arc::new(Observer(Arc::clone(&calls)));
+        let nodes = hooked(cluster.nodes.clone(), observer);
         let (env, view) = (Env::seeded(1), Arc::clone(&cluster.view));
         cluster.path = DataPath::new(settings, env, cluster.metadata.clone(), nodes, view);
         fast_forward();

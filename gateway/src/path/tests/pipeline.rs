@@ -11,12 +11,8 @@ use enfilade_core::api::record::Place;
 use enfilade_core::env::Env;
 use enfilade_core::testing::eventually;
 use enfilade_placement::EnclosureId;
-use enfilade_storage_node::api::append::{AppendAck, AppendRequest};
 use enfilade_storage_node::api::error::ShardError;
-use enfilade_storage_node::api::read::{
-    FragmentRead, InventoryPage, InventoryRequest, ReadRequest,
-};
-use enfilade_storage_node::api::{Nodes, ShardClient};
+use enfilade_storage_node::client::hooked::{Call, Hook, hooked};
 use futures::{FutureExt, StreamExt, future, stream};
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
@@ -40,37 +36,22 @@ struct Gate {
     appends: Mutex<Vec<(u32, usize)>>,
 }
 
-struct Gated<T: ?Sized>(Arc<T>, Arc<Gate>);
-
-impl Nodes for Gated<dyn Nodes> {
-    fn node(&self, enclosure: EnclosureId) -> Option<Arc<dyn ShardClient>> {
-        let node = self.0.node(enclosure)?;
-        Some(Arc::new(Gated(node, Arc::clone(&self.1))))
-    }
-}
-
 #[async_trait]
-impl ShardClient for Gated<dyn ShardClient> {
-    async fn append(&self, request: AppendRequest) -> Result<AppendAck, ShardError> {
-        let first = request.header.first_stripe;
-        if request.header.at.member == 0 {
-            self.1.appends.lock().push((first, request.fragments.len()));
+impl Hook for Gate {
+    async fn before(&self, _: EnclosureId, call: Call<'_>) -> Result<(), ShardError> {
+        if let Call::Append(request) = call
+            && request.header.at.member == 0
+        {
+            let first = request.header.first_stripe;
+            self.appends.lock().push((first, request.fragments.len()));
             if first == 0 {
-                self.1.open.cancelled().await;
-                if self.1.fail.swap(false, Ordering::SeqCst) {
+                self.open.cancelled().await;
+                if self.fail.swap(false, Ordering::SeqCst) {
                     return Err(ShardError::NotOpen(request.header.at.volume));
                 }
             }
         }
-        self.0.append(request).await
-    }
-
-    async fn read(&self, request: ReadRequest) -> Result<Vec<FragmentRead>, ShardError> {
-        self.0.read(request).await
-    }
-
-    async fn inventory(&self, request: InventoryRequest) -> Result<InventoryPage, ShardError> {
-        self.0.inventory(request).await
+        Ok(())
     }
 }
 
@@ -87,8 +68,7 @@ async fn gated(write_budget: u64) -> (Cluster, Arc<Gate>) {
         ..PathSettings::default()
     };
     let gate = Arc::new(Gate::default());
-    let nodes: Arc<dyn Nodes> = cluster.nodes.clone();
-    let nodes = Arc::new(Gated(nodes, Arc::clone(&gate)));
+    let nodes = hooked(cluster.nodes.clone(), gate.clone());
     let (env, view) = (Env::seeded(8), Arc::clone(&cluster.view));
     cluster.path = DataPath::new(settings, env, cluster.metadata.clone(), nodes, view);
     (cluster, gate)

@@ -14,13 +14,10 @@ use tokio::sync::Barrier;
 
 use super::ward::{UNIT, Ward, open_among, root};
 use super::*;
-use crate::api::append::{AppendAck, AppendRequest};
 use crate::api::error::ShardError;
-use crate::api::read::{
-    FragmentFault, FragmentRange, FragmentRead, InventoryPage, InventoryRequest, ReadRequest,
-};
-use crate::api::{Cause, Nodes, ShardClient};
-use crate::client::in_process::LocalNodes;
+use crate::api::read::{FragmentFault, FragmentRange, InventoryRequest, ReadRequest};
+use crate::api::{Cause, Nodes};
+use crate::client::hooked::{Call, Hook, hooked};
 use crate::engine::Append;
 
 /// The number of the enclosure, and drive, that shards move to.
@@ -215,54 +212,25 @@ async fn a_shard_is_copied_flipped_and_dropped_where_it_was_and_nothing_reads_as
     }
 }
 
-/// Nodes of which the first reads for moves and repairs wait for each other.
+/// Makes the first reads for moves and repairs wait for each other.
 struct Together {
-    nodes: LocalNodes,
-    reads: Arc<(AtomicUsize, Barrier)>,
+    reads: AtomicUsize,
+    barrier: Barrier,
 }
 
 /// So many reads have to be under way at once.
 const TOGETHER: usize = 8;
 
-impl Together {
-    fn new(nodes: &LocalNodes) -> Arc<Self> {
-        let reads = (AtomicUsize::new(0), Barrier::new(TOGETHER));
-        Arc::new(Self {
-            nodes: nodes.clone(),
-            reads: Arc::new(reads),
-        })
-    }
-}
-
-impl Nodes for Together {
-    fn node(&self, enclosure: EnclosureId) -> Option<Arc<dyn ShardClient>> {
-        let client = self.nodes.node(enclosure)?;
-        let reads = Arc::clone(&self.reads);
-        Some(Arc::new(Waiting { client, reads }))
-    }
-}
-
-struct Waiting {
-    client: Arc<dyn ShardClient>,
-    reads: Arc<(AtomicUsize, Barrier)>,
-}
-
 #[async_trait::async_trait]
-impl ShardClient for Waiting {
-    async fn append(&self, request: AppendRequest) -> Result<AppendAck, ShardError> {
-        self.client.append(request).await
-    }
-
-    async fn read(&self, request: ReadRequest) -> Result<Vec<FragmentRead>, ShardError> {
-        let moves = matches!(request.cause, Cause::Rebalance | Cause::Repair);
-        if moves && self.reads.0.fetch_add(1, Relaxed) < TOGETHER {
-            self.reads.1.wait().await;
+impl Hook for Together {
+    async fn before(&self, _: EnclosureId, call: Call<'_>) -> Result<(), ShardError> {
+        if let Call::Read(request) = call
+            && matches!(request.cause, Cause::Rebalance | Cause::Repair)
+            && self.reads.fetch_add(1, Relaxed) < TOGETHER
+        {
+            self.barrier.wait().await;
         }
-        self.client.read(request).await
-    }
-
-    async fn inventory(&self, request: InventoryRequest) -> Result<InventoryPage, ShardError> {
-        self.client.inventory(request).await
+        Ok(())
     }
 }
 
@@ -276,7 +244,9 @@ async fn small_blobs_are_copied_and_rebuilt_several_at_once() {
             written.push(ward.write(id, 3000, Layout::Full).await);
             ward.commit(&written[written.len() - 1].0).await;
         }
-        let others = Together::new(&ward.nodes);
+        let (reads, barrier) = (AtomicUsize::new(0), Barrier::new(TOGETHER));
+        let together = Arc::new(Together { reads, barrier });
+        let others = hooked(Arc::new(ward.nodes.clone()), together);
         let mut ward = seal_and_add_among(ward, others).await;
         if reason == Reason::Repair {
             lose(&mut ward, 2).await;

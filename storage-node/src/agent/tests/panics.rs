@@ -11,11 +11,9 @@ use enfilade_core::testing::until;
 use super::moves::{assert_whole, begin, seal_and_add_among, until_moved};
 use super::ward::{Ward, open_among, root};
 use super::*;
-use crate::api::append::{AppendAck, AppendRequest};
 use crate::api::error::ShardError;
-use crate::api::read::{FragmentFault, FragmentRead, InventoryPage, InventoryRequest, ReadRequest};
-use crate::api::{Nodes, ShardClient};
-use crate::client::in_process::LocalNodes;
+use crate::api::read::FragmentFault;
+use crate::client::hooked::{Call, Hook, hooked};
 
 /// The calls that panic next. Each flag is cleared by its panic.
 #[derive(Default)]
@@ -24,30 +22,17 @@ struct Triggers {
     read: AtomicBool,
 }
 
-/// Nodes, or one of them, that panic when a trigger is set.
-struct Panicking<T>(T, Arc<Triggers>);
-
-impl Nodes for Panicking<LocalNodes> {
-    fn node(&self, enclosure: EnclosureId) -> Option<Arc<dyn ShardClient>> {
-        assert!(!self.1.lookup.swap(false, SeqCst), "injected panic");
-        let node = self.0.node(enclosure)?;
-        Some(Arc::new(Panicking(node, Arc::clone(&self.1))))
-    }
-}
-
 #[async_trait::async_trait]
-impl ShardClient for Panicking<Arc<dyn ShardClient>> {
-    async fn append(&self, request: AppendRequest) -> Result<AppendAck, ShardError> {
-        self.0.append(request).await
+impl Hook for Triggers {
+    async fn before(&self, _: EnclosureId, call: Call<'_>) -> Result<(), ShardError> {
+        if let Call::Read(_) = call {
+            assert!(!self.read.swap(false, SeqCst), "injected panic");
+        }
+        Ok(())
     }
 
-    async fn read(&self, request: ReadRequest) -> Result<Vec<FragmentRead>, ShardError> {
-        assert!(!self.1.read.swap(false, SeqCst), "injected panic");
-        self.0.read(request).await
-    }
-
-    async fn inventory(&self, request: InventoryRequest) -> Result<InventoryPage, ShardError> {
-        self.0.inventory(request).await
+    fn before_lookup(&self) {
+        assert!(!self.lookup.swap(false, SeqCst), "injected panic");
     }
 }
 
@@ -57,7 +42,7 @@ async fn repair_despite(trigger: fn(&Triggers) -> &AtomicBool) {
     let (blob, members) = ward.write(90, 2 * 8192, Layout::Full).await;
     ward.commit(&blob).await;
     let triggers = Arc::new(Triggers::default());
-    let others: Arc<dyn Nodes> = Arc::new(Panicking(ward.nodes.clone(), Arc::clone(&triggers)));
+    let others = hooked(Arc::new(ward.nodes.clone()), triggers.clone());
     let station = ward.stations.remove(&1).unwrap();
     station.agent.shutdown().await;
     let station = open_among(&ward.metadata, (&ward.nodes, others), 1, station.drive).await;
@@ -96,7 +81,7 @@ async fn a_move_that_panics_releases_its_claim_and_is_retried() {
     ward.commit(&written[0].0).await;
     let triggers = Arc::new(Triggers::default());
     triggers.read.store(true, SeqCst);
-    let others = Arc::new(Panicking(ward.nodes.clone(), Arc::clone(&triggers)));
+    let others = hooked(Arc::new(ward.nodes.clone()), triggers.clone());
     let ward = seal_and_add_among(ward, others).await;
     begin(&ward, 1, Reason::Rebalance).await;
     until_moved(&ward, 1).await;
