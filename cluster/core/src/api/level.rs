@@ -26,7 +26,7 @@ impl Level {
     pub const FIRST: Self = Self(1);
     /// Adds [documents](super::document) and [extensions](super::extension).
     pub const SECOND: Self = Self(2);
-    /// The level of release 0.3.0. docs/concepts/compatibility.md lists what it adds.
+    /// The level of release 0.3.0. docs/internals/levels.md lists what it adds.
     pub const THIRD: Self = Self(3);
     /// Not released yet.
     pub const FOURTH: Self = Self(4);
