@@ -14,6 +14,8 @@ use enfilade_placement::units::ByteSize;
 pub(crate) enum BenchCommand {
     /// Benchmarks the erasure codec with every kernel that this CPU supports.
     Codec(BenchCodecArgs),
+    /// Benchmarks the ciphers of TLS and of encrypted objects, on records of 16 KiB.
+    Cipher(BenchCipherArgs),
     /// Measures the CPU cost of compression, for incompressible bodies and for text.
     Compression(BenchCompressionArgs),
     /// Benchmarks metadata puts, gets and listings.
@@ -27,9 +29,9 @@ pub(crate) enum BenchCommand {
     /// Measures the throughput and latency of any S3 endpoint, in a temporary bucket.
     ///
     /// The bucket is named `enfilade-bench-` and a random suffix, and is removed even after Ctrl-C
-    /// or an error. Each object is one PUT of random bytes, with Content-MD5 and an unsigned
-    /// payload, and every downloaded byte is compared. A failed request is not retried: it is
-    /// counted, is left out of rates and latencies, and makes the exit status 1.
+    /// or an error. Except in the load `multipart`, each object is one PUT of random bytes, with
+    /// Content-MD5 and an unsigned payload. Every downloaded byte is compared. A failed request is
+    /// not retried: it is counted, is left out of rates and latencies, and makes the exit status 1.
     S3(BenchS3Args),
 }
 
@@ -65,6 +67,9 @@ pub(crate) struct BenchS3Args {
     /// Asks the server to encrypt the objects (SSE-S3).
     #[arg(long)]
     pub(crate) encrypt: bool,
+    /// Waits for Enter between the upload of the objects and the loads, such as to stop a node.
+    #[arg(long)]
+    pub(crate) pause: bool,
     /// Region of the server [default: us-east-1].
     #[arg(long, value_name = "REGION")]
     pub(crate) region: Option<String>,
@@ -142,6 +147,18 @@ pub(crate) struct BenchMetaArgs {
 #[derive(Debug, Clone, Args)]
 pub(crate) struct BenchDigestArgs {
     /// Number of rounds per digest; the median is reported.
+    #[arg(long, value_name = "N", default_value_t = 15,
+          value_parser = clap::value_parser!(u32).range(1..=10_000))]
+    pub(crate) rounds: u32,
+    /// Prints JSON.
+    #[arg(long)]
+    pub(crate) json: bool,
+}
+
+/// Flags of `bench cipher`.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct BenchCipherArgs {
+    /// Number of rounds per cipher; the median is reported.
     #[arg(long, value_name = "N", default_value_t = 15,
           value_parser = clap::value_parser!(u32).range(1..=10_000))]
     pub(crate) rounds: u32,

@@ -5,6 +5,7 @@
 //! affects all of them equally.
 
 pub(crate) mod args;
+mod cipher;
 mod codec;
 mod compression;
 mod digest;
@@ -28,6 +29,7 @@ use crate::bench::args::BenchCommand;
 /// When the benchmark cannot run.
 pub(crate) fn run(command: BenchCommand) -> Result<()> {
     match command {
+        BenchCommand::Cipher(args) => cipher::run(&args),
         BenchCommand::Codec(args) => codec::run(&args),
         BenchCommand::Compression(args) => compression::run(&args),
         BenchCommand::Digest(args) => digest::run(&args),

@@ -87,6 +87,9 @@ async fn measure(
     let count = args.objects.max(args.clients);
     let objects = Arc::new(Objects::new(args.size.get(), count, args.encrypt));
     prepare(args, s3, &objects, stop.child_token()).await?;
+    if args.pause {
+        pause(stop).await;
+    }
     let workload = Workload {
         s3: s3.without_retries(),
         objects,
@@ -101,21 +104,38 @@ async fn measure(
     Ok(())
 }
 
-/// Computes the MD5 of every object, and uploads the objects that the loads will read. At least one
-/// is uploaded, so that missing permissions are reported at once.
+/// Waits for a line on standard input, or for its end.
+async fn pause(stop: &CancellationToken) {
+    eprintln!("Paused; press Enter to start the loads");
+    let resumed = stop.child_token();
+    let resume = resumed.clone().drop_guard();
+    // The runtime would wait for a blocking task at exit, even after Ctrl-C.
+    std::thread::spawn(move || {
+        std::io::stdin().read_line(&mut String::new()).ok();
+        drop(resume);
+    });
+    resumed.cancelled().await;
+}
+
+/// Computes the digests of every object, and uploads the objects that the loads will read. At least
+/// one is uploaded, so that missing permissions are reported at once.
 async fn prepare(
     args: &BenchS3Args,
     s3: &S3Client,
     objects: &Arc<Objects>,
     stop: CancellationToken,
 ) -> Result<()> {
-    let reads = args.load.iter().any(|load| *load != Load::Put);
+    let reads = args.load.iter().any(|load| load.reads());
+    let has_parts = args.load.contains(&Load::Multipart);
     let bar = progress_bar("prepare", objects.count().into());
     let indexes = stream::iter(0..objects.count()).take_until(stop.cancelled());
     let tasks = indexes.map(|index| {
         let (objects, s3) = (Arc::clone(objects), s3.clone());
         tokio::spawn(async move {
             objects.headers(index).await;
+            if has_parts {
+                objects.part_crc32s(index);
+            }
             match reads || index == 0 {
                 true => objects.put(&s3, index).await,
                 false => Ok(()),

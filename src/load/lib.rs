@@ -28,6 +28,10 @@ pub enum Load {
     Head,
     /// Lists the first 1,000 objects.
     List,
+    /// Downloads 1 MiB from random offsets of objects, and checks the bytes.
+    Range,
+    /// Uploads objects as boto3 does: 8 MiB parts, ten at a time, each with a trailing CRC32.
+    Multipart,
 }
 
 impl Load {
@@ -39,7 +43,14 @@ impl Load {
             Self::Mixed => "mixed",
             Self::Head => "head",
             Self::List => "list",
+            Self::Range => "range",
+            Self::Multipart => "multipart",
         }
+    }
+
+    /// Whether the objects must exist before the load.
+    pub fn reads(self) -> bool {
+        !matches!(self, Self::Put | Self::Multipart)
     }
 }
 

@@ -3,10 +3,13 @@
 //! Each object is a different window on one block of random bytes, which repeats in larger objects.
 //! Its content is fixed, so a download can be checked while another client overwrites it.
 
+use std::ops::Range;
+use std::sync::OnceLock;
+
 use bytes::Bytes;
 use enfilade_remote::RemoteError;
-use enfilade_remote::s3::{S3Client, content_md5};
-use futures::TryStreamExt as _;
+use enfilade_remote::s3::{S3Client, checksum_crc32, content_md5};
+use futures::{StreamExt as _, TryStreamExt as _, stream};
 use http::{HeaderMap, HeaderValue};
 use tokio::sync::OnceCell;
 
@@ -18,6 +21,10 @@ const BLOCK_LEN: u64 = 16_777_259;
 const STRIDE: u64 = 1_048_583;
 /// The number of keys in a full page of a listing.
 const PAGE_LEN: usize = 1000;
+const RANGE_LEN: u64 = 1 << 20;
+/// The defaults of boto3 and the AWS CLI.
+const PART_LEN: u64 = 8 << 20;
+const CONCURRENT_PARTS: usize = 10;
 
 /// A numbered set of objects of one size.
 pub struct Objects {
@@ -25,6 +32,7 @@ pub struct Objects {
     block: Bytes,
     encrypt: bool,
     md5: Vec<OnceCell<HeaderValue>>,
+    part_crc32s: Vec<OnceLock<Vec<String>>>,
 }
 
 impl Objects {
@@ -35,6 +43,7 @@ impl Objects {
             block: noise(BLOCK_LEN as usize, 0).into(),
             encrypt,
             md5: (0..count).map(|_| OnceCell::new()).collect(),
+            part_crc32s: (0..count).map(|_| OnceLock::new()).collect(),
         }
     }
 
@@ -62,8 +71,13 @@ impl Objects {
     pub async fn headers(&self, index: u32) -> HeaderMap {
         let md5 = || async { content_md5(&self.body(index)).await };
         let md5 = self.md5[index as usize].get_or_init(md5).await;
-        let mut headers = HeaderMap::new();
+        let mut headers = self.encryption();
         headers.insert("content-md5", md5.clone());
+        headers
+    }
+
+    fn encryption(&self) -> HeaderMap {
+        let mut headers = HeaderMap::new();
         if self.encrypt {
             let algorithm = HeaderValue::from_static("AES256");
             headers.insert("x-amz-server-side-encryption", algorithm);
@@ -78,19 +92,75 @@ impl Objects {
         result.map(drop)
     }
 
-    /// Downloads an object and compares every byte.
-    pub(crate) async fn get(&self, s3: &S3Client, index: u32) -> Result<(), RemoteError> {
+    /// The bytes of a part, counted from 0.
+    fn part(&self, index: u32, part: usize) -> Vec<Bytes> {
+        let offset = part as u64 * PART_LEN;
+        let len = PART_LEN.min(self.size - offset);
+        self.content(index, offset, len).collect()
+    }
+
+    /// The CRC32 of each part of an object. The first call computes them.
+    pub fn part_crc32s(&self, index: u32) -> &[String] {
+        self.part_crc32s[index as usize].get_or_init(|| {
+            let parts = 0..self.size.div_ceil(PART_LEN).max(1) as usize;
+            let crc32s = parts.map(|part| checksum_crc32(&self.part(index, part)));
+            crc32s.collect()
+        })
+    }
+
+    /// Uploads an object in parts. A failed upload is aborted, so that the bucket can be removed.
+    pub(crate) async fn put_parts(&self, s3: &S3Client, index: u32) -> Result<(), RemoteError> {
+        let (key, crc32s) = (&key(index), self.part_crc32s(index));
+        let upload = &s3.create_crc32_upload(key, self.encryption()).await?;
+        let parts = stream::iter(0..crc32s.len()).map(|part| async move {
+            let (number, body) = (part as u32 + 1, self.part(index, part));
+            let etag = s3.put_crc32_part(key, upload, number, &body, &crc32s[part]);
+            etag.await.map(|etag| (part, etag))
+        });
+        let result = async {
+            let parts = parts.buffer_unordered(CONCURRENT_PARTS);
+            let mut parts: Vec<_> = parts.try_collect().await?;
+            parts.sort();
+            let etags: Vec<_> = parts.into_iter().map(|(_, etag)| etag).collect();
+            s3.complete_crc32_upload(key, upload, &etags, crc32s).await
+        };
+        let result = result.await;
+        if result.is_err() {
+            // The first error is the one to report.
+            s3.abort_upload(key, upload).await.ok();
+        }
+        result
+    }
+
+    /// The length of the ranges that [`Self::random_range`] returns.
+    pub(crate) fn range_len(&self) -> u64 {
+        RANGE_LEN.min(self.size)
+    }
+
+    pub(crate) fn random_range(&self) -> Range<u64> {
+        let start = rand::random_range(0..=self.size - self.range_len());
+        start..start + self.range_len()
+    }
+
+    /// Downloads an object, or a range of it, and compares every byte.
+    pub(crate) async fn get(
+        &self,
+        s3: &S3Client,
+        index: u32,
+        range: Option<Range<u64>>,
+    ) -> Result<(), RemoteError> {
         let key = key(index);
-        let (_, mut body) = s3.get(&key, None, None, None).await?;
+        let Range { start, end } = range.clone().unwrap_or(0..self.size);
+        let (_, mut body) = s3.get(&key, None, range, None).await?;
         let wrong = || RemoteError::Changed(format!("GET {key} returned wrong bytes"));
-        let mut offset = 0;
+        let mut offset = start;
         while let Some(chunk) = body.try_next().await? {
             if !self.matches(index, offset, &chunk) {
                 return Err(wrong());
             }
             offset += chunk.len() as u64;
         }
-        (offset == self.size).then_some(()).ok_or_else(wrong)
+        (offset == end).then_some(()).ok_or_else(wrong)
     }
 
     pub(crate) async fn head(&self, s3: &S3Client, index: u32) -> Result<(), RemoteError> {

@@ -63,7 +63,8 @@ impl Workload {
         let tallies = Arc::new(Tallies::default());
         let start = Instant::now();
         let bytes_per_request = match load {
-            Load::Put | Load::Get | Load::Mixed => self.objects.size,
+            Load::Put | Load::Get | Load::Mixed | Load::Multipart => self.objects.size,
+            Load::Range => self.objects.range_len(),
             Load::Head | Load::List => 0,
         };
         let clients = (0..self.clients).map(|number| {
@@ -103,6 +104,9 @@ impl Workload {
             let (tally, result) = if puts {
                 let index = own.next().unwrap_or(number);
                 (&tallies.put, self.objects.put(&self.s3, index).await)
+            } else if load == Load::Multipart {
+                let index = own.next().unwrap_or(number);
+                (&tallies.put, self.objects.put_parts(&self.s3, index).await)
             } else if load == Load::List {
                 (&tallies.list, self.objects.list(&self.s3).await)
             } else if load == Load::Head {
@@ -110,7 +114,8 @@ impl Workload {
                 (&tallies.head, self.objects.head(&self.s3, index).await)
             } else {
                 let index = rand::random_range(0..count);
-                (&tallies.get, self.objects.get(&self.s3, index).await)
+                let range = (load == Load::Range).then(|| self.objects.random_range());
+                (&tallies.get, self.objects.get(&self.s3, index, range).await)
             };
             let failed = result.is_err();
             tally.lock().record(result.map(|()| sent.elapsed()));

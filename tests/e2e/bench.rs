@@ -63,7 +63,7 @@ async fn the_benchmark_reports_every_load_and_removes_only_its_bucket() {
         assert_eq!(result["operation"], operation);
         assert!(result["requests"] != 0 && result["mib_per_second"] == 0.0);
     }
-    // scripts/bench-minio.py starts to count CPU time at this line.
+    // scripts/benchmark/load.py starts to count CPU time at this line.
     assert!(String::from_utf8_lossy(&output.stderr).contains("Running the step 'head'\n"));
 
     let endpoint = format!("--endpoint http://{}", cluster.s3);
@@ -89,6 +89,24 @@ async fn the_benchmark_reports_every_load_and_removes_only_its_bucket() {
     command.env("AWS_ACCESS_KEY_ID", "nobody");
     command.env("AWS_SECRET_ACCESS_KEY", "wrong");
     assert_failed(&command.output().await.unwrap(), "InvalidAccessKeyId");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn ranges_of_an_object_that_was_uploaded_in_parts_have_its_bytes() {
+    let cluster = Cluster::start(SMALL).await;
+    let flags = "--load multipart,range --size 9MiB --clients 1 --objects 1 --duration 1s --pause";
+    let mut command = bench(&format!("{flags} --json --data"));
+    let command = command.arg(cluster.data()).stdin(Stdio::null());
+    let output = command.output().await.unwrap();
+    assert!(output.status.success(), "{output:?}");
+    // scripts/benchmark/load.py stops a node at this line.
+    assert!(String::from_utf8_lossy(&output.stderr).contains("\nPaused;"));
+    let report: Value = serde_json::from_slice(&output.stdout).unwrap();
+    for (index, mib) in [9.0, 1.0].into_iter().enumerate() {
+        let number = |name: &str| report["results"][index][name].as_f64().unwrap();
+        assert!((number("mib_per_second") / number("requests_per_second") - mib).abs() < 1e-6);
+    }
+    assert!(buckets(&cluster).await.is_empty());
 }
 
 #[tokio::test]

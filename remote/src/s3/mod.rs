@@ -1,12 +1,14 @@
 //! An S3 client for buckets whose keys others chose.
 //!
 //! object_store normalises paths and cannot list versions. This client sends every key exactly as
-//! given, including `//`, `..` and a trailing `/`, and never uses `aws-chunked` bodies, which some
-//! stores keep with their framing. Requests are retried, so a write may be applied twice.
+//! given, including `//`, `..` and a trailing `/`, and avoids `aws-chunked` bodies, which some
+//! stores keep with their framing; only the load generator sends them. Requests are retried, so a
+//! write may be applied twice.
 
 mod listing;
 mod request;
 mod server;
+mod trailer;
 
 use std::collections::BTreeMap;
 use std::marker::PhantomData;
@@ -27,6 +29,7 @@ use self::listing::{Listing, malformed};
 pub(crate) use self::request::PATH;
 pub use self::request::content_md5;
 use self::request::{Request, invalid};
+pub use self::trailer::checksum_crc32;
 use crate::endpoint::key_prefix;
 use crate::error::printable;
 use crate::transport::{ACCEPT_MARKERS, Transport, exactly, retry_config};
@@ -449,6 +452,16 @@ impl<E: ClientError> S3Client<E> {
             ));
         }
         body.push_str("</CompleteMultipartUpload>");
+        self.complete(key, upload, body, headers).await
+    }
+
+    async fn complete(
+        &self,
+        key: &str,
+        upload: &str,
+        body: String,
+        headers: HeaderMap,
+    ) -> Result<(HeaderMap, String), E> {
         let request = Request::object(self, Method::POST, key).query("uploadId", upload);
         let request = request.headers(headers).patience(COMPLETE_TIMEOUT);
         let request = request.body(vec![body.into()]).await;

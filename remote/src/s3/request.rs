@@ -61,6 +61,7 @@ pub(super) struct Request<'a, E> {
     url: String,
     headers: HeaderMap,
     body: PutPayload,
+    has_trailer: bool,
     patience: Duration,
 }
 
@@ -75,6 +76,7 @@ impl<'a, E: ClientError> Request<'a, E> {
             url: format!("{}{}", client.url, if has_path { "" } else { "/" }),
             headers: HeaderMap::new(),
             body: PutPayload::new(),
+            has_trailer: false,
             patience: TIMEOUT,
         }
     }
@@ -128,6 +130,13 @@ impl<'a, E: ClientError> Request<'a, E> {
             self.headers.insert("content-md5", content_md5(&body).await);
         }
         self.body = body.into_iter().filter(|piece| !piece.is_empty()).collect();
+        self
+    }
+
+    /// Sets an `aws-chunked` body, whose trailer takes the place of `Content-MD5`.
+    pub(super) fn body_with_trailer(mut self, framed: Vec<Bytes>) -> Self {
+        self.body = framed.into_iter().collect();
+        self.has_trailer = true;
         self
     }
 
@@ -251,6 +260,7 @@ impl<'a, E: ClientError> Request<'a, E> {
         }
         let body = match self.body.content_length() {
             0 => SignableBody::Bytes(&[]),
+            _ if self.has_trailer => SignableBody::StreamingUnsignedPayloadTrailer,
             _ => SignableBody::UnsignedPayload,
         };
         let signed =
