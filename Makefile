@@ -75,7 +75,10 @@ soak: setup
 	  scripts/soak.sh $(ARGS)
 
 # Installs MinIO outside the checkout, and compares the two servers in six processes, in plaintext
-# and with TLS. ARGS go to scripts/bench-minio.py: make bench ARGS="--rounds 1 --cases get-10MiB"
+# and with TLS, and Enfilade with this machine's floor. ARGS go to scripts/bench-minio.py:
+#   make bench ARGS="--only tls --cases get-10MiB"   one case
+#   make bench ARGS="--baseline PATH"                against another enfilade instead of MinIO
+#   make bench ARGS="--split --top 15"               where the CPU time goes; needs perf
 # To use a finished binary: make bench ENFILADE=PATH
 bench: setup
 	scripts/bench.sh $(ARGS)

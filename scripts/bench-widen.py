@@ -17,29 +17,27 @@ With the defaults, a run needs 3 to 4 minutes and less than 4 GiB on two cores.
 """
 
 import argparse
-import importlib
-import json
 import os
 import random
 import re
-import signal
 import statistics
-import sys
 import time
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
+from functools import partial
 from http.client import HTTPConnection
-from typing import Any
 
-import boto3
-from botocore.config import Config
+from benchmark.cases import GIB, KIB, MIB, WARM_UP, Case
+from benchmark.load import run_load
+from benchmark.processes import Failure, progress, run_script
+from benchmark.servers import (
+    Enfilade,
+    enfilade,
+    http_get,
+)
 
-sys.dont_write_bytecode = True
-bench = importlib.import_module("bench-minio")
-
-KIB, MIB, GIB = 1 << 10, 1 << 20, 1 << 30
 ENCLOSURES, DRIVES = 8, 3
 NARROW, WIDE = PROFILES = ("4+2", "12+4")
 PARTS = ("cpu", "rebuild", "overwrite")
@@ -55,30 +53,14 @@ TRAFFIC = re.compile(
 
 
 class Cluster:
-    """A running cluster. `servers` is the `Cluster` of bench-minio.py that owns its processes."""
-
-    def __init__(self, servers: Any) -> None:
-        self.servers = servers
-        self.run = json.loads((servers.folder / "data/run.json").read_text())
-        servers.endpoint = f"http://{self.run['s3']}"
-        self.s3 = boto3.client(
-            "s3",
-            "us-east-1",
-            endpoint_url=servers.endpoint,
-            aws_access_key_id=servers.environment["ENFILADE_ROOT_USER"],
-            aws_secret_access_key=servers.environment["ENFILADE_ROOT_PASSWORD"],
-            config=Config(signature_version="s3v4", proxies={}),
-        )
-
-    def admin(self, *words: str) -> Any:
-        flags = ["--json", "--admin", f"http://{self.run['admin']}"]
-        return json.loads(self.servers.run(self.servers.args.enfilade, *words, *flags))
+    def __init__(self, servers: Enfilade) -> None:
+        self.servers, self.admin, self.s3 = servers, servers.admin, servers.client()
 
     def put(self, keys: Sequence[int], size: int) -> None:
         body = os.urandom(size)
 
         def write(share: Sequence[int]) -> None:
-            with closing(HTTPConnection(self.run["s3"], timeout=60)) as connection:
+            with closing(self.servers.connect()) as connection:
                 for key in share:
                     place = {"Bucket": BUCKET, "Key": str(key)}
                     url = self.s3.generate_presigned_url("put_object", place)
@@ -86,7 +68,7 @@ class Cluster:
                     response = connection.getresponse()
                     text = response.read()
                     if response.status != 200:
-                        raise bench.Failure(f"PUT failed with {response.status}: {text!r}")
+                        raise Failure(f"PUT failed with {response.status}: {text!r}")
 
         with ThreadPoolExecutor(WRITERS) as pool:
             list(pool.map(write, (keys[first::WRITERS] for first in range(WRITERS))))
@@ -94,13 +76,13 @@ class Cluster:
     def traffic(self, direction: str, without: int | None = None) -> Counter[str]:
         """The bytes so far by cause, on the drives of all enclosures except `without`."""
         total: Counter[str] = Counter()
-        for enclosure in self.run["enclosures"]:
+        for enclosure in self.servers.run_file["enclosures"]:
             if enclosure["id"] == without:
                 continue
             connection = HTTPConnection(enclosure["admin"], timeout=30)
-            status, page = bench.http_get(connection, "/metrics")
+            status, page = http_get(connection, "/metrics")
             if status != 200:
-                raise bench.Failure(f"/metrics of enclosure {enclosure['id']} answered {status}")
+                raise Failure(f"/metrics of enclosure {enclosure['id']} answered {status}")
             for cause, way, value in TRAFFIC.findall(page.decode()):
                 total[cause] += int(float(value)) if way == direction else 0
         return total
@@ -111,12 +93,9 @@ class Cluster:
 
 @contextmanager
 def start(args: argparse.Namespace, profile: str, *flags: str) -> Iterator[Cluster]:
-    up = ["up", "--processes", "--enclosures", str(ENCLOSURES), "--drives", str(DRIVES)]
+    up = ["--processes", "--enclosures", str(ENCLOSURES), "--drives", str(DRIVES)]
     up += ["--profile", profile, "--backup-interval", "off"]
-    up += ["--s3", "127.0.0.1:0", "--admin", "127.0.0.1:0"]
-    with closing(bench.Cluster(args, tls=False)) as servers:
-        servers.serve(args.enfilade, *up, *flags)
-        servers.wait_until("start", lambda: b"is ready" in servers.log.read_bytes())
+    with enfilade(args.enfilade, *up, *flags) as servers:
         cluster = Cluster(servers)
         servers.wait_until("become healthy", lambda: cluster.admin("status")["healthy"])
         cluster.s3.create_bucket(Bucket=BUCKET)
@@ -133,14 +112,14 @@ def measure_cpu(args: argparse.Namespace) -> None:
     costs: dict[str, dict[str, list[float]]] = {"get": {}, "put": {}}
     for turn in range(1, args.rounds + 1):
         for profile in PROFILES:
-            bench.progress(f"CPU, round {turn} of {args.rounds}: {profile}")
+            progress(f"CPU, round {turn} of {args.rounds}: {profile}")
             with start(args, profile) as cluster:
-                cluster.servers.warm_up()
+                warm_up = partial(run_load, cluster.servers, args.enfilade, WARM_UP, 1)
+                cluster.servers.wait_until("accept writes", warm_up)
                 for load, by_profile in costs.items():
-                    case = bench.Case(load, load, args.object_mib * MIB, CLIENTS, 2 * CLIENTS)
+                    case = Case(load, load, args.object_mib * MIB, CLIENTS, 2 * CLIENTS)
                     cluster.servers.settle()
-                    with cluster.servers.load(case, args.seconds) as finish:
-                        run = finish()
+                    run = run_load(cluster.servers, args.enfilade, case, args.seconds)
                     cost = run["cpu_seconds"] * GIB / (run["requests"] * case.size)
                     by_profile.setdefault(profile, []).append(cost)
     for load, by_profile in costs.items():
@@ -170,13 +149,16 @@ def rebuild(args: argparse.Namespace, profile: str) -> tuple[float, float]:
         def missing() -> int:
             return int(cluster.admin("rebalance", "status")["missing_shards"])
 
+        def misses_fewer(than: int) -> bool:
+            return missing() < than
+
         read, written = repaired("read"), repaired("write")
         cluster.admin("enclosure", "stop", str(lost))
         # The command is refused until the cluster has noticed the outage.
         wait_until("give up the enclosure", lambda: cluster.admin("enclosure", "out", str(lost)))
         wait_until("begin to rebuild", lambda: repaired("write") > written)
         while left := missing():
-            wait_until("rebuild further shards", lambda left=left: missing() < left)
+            wait_until("rebuild further shards", partial(misses_fewer, left))
         read, written = repaired("read") - read, repaired("write") - written
     return (read - written) / written, (read - written) / stored
 
@@ -184,16 +166,18 @@ def rebuild(args: argparse.Namespace, profile: str) -> tuple[float, float]:
 def measure_rebuild(args: argparse.Namespace) -> None:
     per_rebuilt, per_stored = {}, {}
     for profile in PROFILES:
-        bench.progress(f"Rebuild: {profile}")
+        progress(f"Rebuild: {profile}")
         per_rebuilt[profile], per_stored[profile] = rebuild(args, profile)
     compare("Rebuild of an enclosure, bytes read per rebuilt byte", per_rebuilt)
     compare("Rebuild of an enclosure, bytes read per stored object byte", per_stored)
 
 
 @contextmanager
-def overwrite_pass(cluster: Cluster, count: int, size: int, number: int) -> Iterator[None]:
+def overwrite_pass(
+    cluster: Cluster, count: int, size: int, quiet_seconds: int, number: int
+) -> Iterator[None]:
     """Overwrites objects, runs the block during the grace period, and prints the result."""
-    bench.progress(f"Overwrites: pass {number}")
+    progress(f"Overwrites: pass {number}")
     before, keys = (
         cluster.traffic("write"),
         random.Random(number).choices(range(count), k=count // 2),
@@ -208,7 +192,7 @@ def overwrite_pass(cluster: Cluster, count: int, size: int, number: int) -> Iter
     last = None
     while (now := (cluster.traffic("write"), cluster.used() // MIB)) != last:
         last = now
-        time.sleep(cluster.servers.args.quiet_seconds)
+        time.sleep(quiet_seconds)
     causes = (now[0] - before).most_common()
     shares = ", ".join(f"{cause} {written / sent:.3f}" for cause, written in causes)
     total = sum(written for _, written in causes) / sent
@@ -227,12 +211,12 @@ def measure_overwrites(args: argparse.Namespace) -> Iterator[None]:
     count = ENCLOSURES * DRIVES * capacity // 3 // size
     flags = ["--drive-capacity", f"{args.drive_mib}MiB", "--volume-target", f"{capacity // 16}B"]
     with start(args, NARROW, *flags, "--limit", f"garbage_grace={GRACE_SECONDS}s") as cluster:
-        bench.progress(f"Overwrites: writing {count} objects")
+        progress(f"Overwrites: writing {count} objects")
         cluster.put(range(count), size)
         for number in range(1, args.passes):
-            with overwrite_pass(cluster, count, size, number):
+            with overwrite_pass(cluster, count, size, args.quiet_seconds, number):
                 pass
-        with overwrite_pass(cluster, count, size, args.passes):
+        with overwrite_pass(cluster, count, size, args.quiet_seconds, args.passes):
             yield
 
 
@@ -264,16 +248,11 @@ def parse_arguments() -> argparse.Namespace:
         parser.error("--small-kib must be at most a sixteenth of a drive")
     if not os.path.isfile(args.enfilade) or not os.access(args.enfilade, os.X_OK):
         parser.error(f"{args.enfilade} is not a program")
-    args.generator = args.enfilade
     return args
 
 
 def main() -> None:
     args = parse_arguments()
-    os.environ["AWS_EC2_METADATA_DISABLED"] = "true"
-    for stop in bench.STOP_SIGNALS:
-        if signal.getsignal(stop) != signal.SIG_IGN:
-            signal.signal(stop, bench.interrupt)
     print(f"{ENCLOSURES} enclosures of {DRIVES} drives. A ratio is {WIDE} over {NARROW}.")
     if args.only in (None, "cpu"):
         measure_cpu(args)
@@ -287,10 +266,4 @@ def main() -> None:
 
 
 if __name__ == "__main__":
-    try:
-        main()
-    except bench.Failure as failure:
-        sys.exit(str(failure))
-    except KeyboardInterrupt:
-        bench.progress("\nInterrupted.")
-        sys.exit(130)
+    run_script(main)

@@ -9,7 +9,8 @@ set -euo pipefail
 source "$(dirname "${BASH_SOURCE[0]}")/tools.sh"
 PATH=$PATH:/usr/sbin
 
-install_minio
+# A baseline takes the place of MinIO.
+[[ " $* " == *" --baseline"* ]] || install_minio
 packages=()
 for pair in ip:iproute2 openssl:openssl python3:python3; do
   command -v "${pair%:*}" >/dev/null || packages+=("${pair#*:}")
@@ -19,7 +20,7 @@ if [ -z "${ENFILADE:-}" ]; then
   ENFILADE=$(cd "$root" && scripts/build.sh build --release --locked --no-default-features >&2 \
     && realpath -e "${CARGO_TARGET_DIR:-target}/release/enfilade")
 fi
-compare=("$root/scripts/bench-minio.py" --enfilade "$ENFILADE" --minio "$MINIO" "$@")
+compare=("$root/scripts/bench-minio.py" --enfilade "$ENFILADE" ${MINIO:+--minio "$MINIO"} "$@")
 
 # In a container, distributed MinIO rejects loopback addresses. A private network namespace gives
 # it another address, which nothing outside can reach.

@@ -18,8 +18,9 @@ shellcheck packaging/deb/{postinst,postrm,prerm} scripts/{dist,notices,package,t
 # By default, ruff takes the Rust folders in src for Python packages.
 ruff check --no-cache --line-length 100 --config 'src = ["."]' examples scripts tests
 ruff format --no-cache --line-length 100 --check examples/*/*.py scripts/*.py \
-  tests/{clients,hardware}/*.py
-mypy --strict --ignore-missing-imports --cache-dir=/dev/null examples/*/*.py scripts/*.py
+  scripts/benchmark/*.py tests/{clients,hardware}/*.py
+mypy --strict --ignore-missing-imports --cache-dir=/dev/null examples/*/*.py scripts/*.py \
+  scripts/benchmark/*.py
 scripts/dashboards.py --check
 
 # ESLint resolves the imports of its configuration from the folder of that file.

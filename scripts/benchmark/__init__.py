@@ -1,0 +1,1 @@
+"""What the scripts bench-*.py share, and the parts of `make bench`."""
