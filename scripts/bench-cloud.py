@@ -11,60 +11,33 @@ it delays by 50 ms for a round trip.
 """
 
 import asyncio
-import json
 import os
 import re
 import resource
-import socket
 import subprocess
 import sys
-import tempfile
 import threading
 import time
-from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import closing, suppress
 from dataclasses import dataclass, field
-from pathlib import Path
-from typing import Any
 
-import boto3
+from benchmark.processes import run_script
+from benchmark.servers import (
+    ROOT,
+    SECRET,
+    Enfilade,
+    free_ports,
+    http_get,
+    minio,
+)
 
-USER, SECRET, MIB = "benchroot", "benchpassword", 1 << 20
+MIB = 1 << 20
 REQUEST = re.compile(rb"(?:GET|HEAD|PUT|POST|DELETE) /\S* HTTP/1\.1\r\n")
-ENVIRONMENT = os.environ | {
-    **dict.fromkeys(["ENFILADE_ROOT_USER", "ENFILADE_TIER_ACCESS_KEY", "MINIO_ROOT_USER"], USER),
-    **dict.fromkeys(["ENFILADE_ROOT_PASSWORD", "ENFILADE_TIER_SECRET_KEY"], SECRET),
-    "MINIO_ROOT_PASSWORD": SECRET,
-    "MINIO_BROWSER": "off",
-    "MINIO_UPDATE": "off",
-    "ENFILADE_LOG": "error",
-    "AWS_EC2_METADATA_DISABLED": "true",
-}
 
 
 def free_port() -> int:
-    with socket.create_server(("127.0.0.1", 0)) as free:
-        return int(free.getsockname()[1])
-
-
-def client(port: int) -> Any:
-    keys = {"aws_access_key_id": USER, "aws_secret_access_key": SECRET}
-    return boto3.client("s3", "us-east-1", endpoint_url=f"http://127.0.0.1:{port}", **keys)
-
-
-@contextmanager
-def serving(command: list[str], port: int) -> Iterator[int]:
-    """Runs an S3 server until the block ends, and gives its process id."""
-    with subprocess.Popen(command, env=ENVIRONMENT, stdout=subprocess.DEVNULL) as process:
-        try:
-            while process.poll() is None:
-                with suppress(OSError), socket.create_connection(("127.0.0.1", port)):
-                    break
-                time.sleep(0.2)
-            yield process.pid
-        finally:
-            process.terminate()
+    return free_ports(1)[0]
 
 
 @dataclass
@@ -114,34 +87,22 @@ class Relay:
 
 @dataclass
 class Bench:
-    folder: Path
+    cluster: Enfilade
     relay: Relay
-    stack: ExitStack
-    s3: int = field(default_factory=free_port)
-    admin: int = field(default_factory=free_port)
-    pid: int = 0
-
-    def run(self, *arguments: str) -> Any:
-        command = [sys.argv[1], *arguments, "--json", "--admin", f"http://127.0.0.1:{self.admin}"]
-        return json.loads(subprocess.check_output(command, env=ENVIRONMENT))
-
-    def start(self, *arguments: str) -> None:
-        self.pid = self.stack.enter_context(serving([sys.argv[1], *arguments], self.s3))
 
     def add_tier(self) -> None:
         time.sleep(5)
-        self.run("tier", "add", "COLD", "s3://cold", "--endpoint", self.url())
+        self.cluster.admin("tier", "add", "COLD", "s3://cold", "--endpoint", self.url())
 
     def up(self) -> None:
-        ports = ["--s3", f"127.0.0.1:{self.s3}", "--admin", f"127.0.0.1:{self.admin}"]
-        self.start("up", "--data", str(self.folder / "cluster"), *ports)
+        self.cluster.up()
         self.add_tier()
 
     def url(self) -> str:
         return f"http://127.0.0.1:{self.relay.port}"
 
     def fill(self, bucket: str, count: int, size: int) -> None:
-        s3, body = client(self.s3), os.urandom(size)
+        s3, body = self.cluster.client(), os.urandom(size)
         s3.create_bucket(Bucket=bucket)
 
         def put(number: int) -> None:
@@ -152,12 +113,8 @@ class Bench:
 
     def move(self, action: str, bucket: str) -> float:
         """Returns MiB per second, by the cluster's own times."""
-        job = self.run("tier", action, bucket, "--wait")
+        job = self.cluster.admin("tier", action, bucket, "--wait")
         return float(job["bytes"] / MIB / (job["ended_ms"] - job["created_ms"]) * 1000)
-
-    def cpu_seconds(self) -> float:
-        fields = Path(f"/proc/{self.pid}/stat").read_text().rpartition(")")[2].split()
-        return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 
 
 def bill(bench: Bench) -> None:
@@ -177,44 +134,51 @@ def streams(bench: Bench, rclone: list[str]) -> None:
     bench.fill("large", 1, 1024 * MIB)
     bench.relay.delay, bench.relay.rate = 0.025, 3 * MIB
     for program in rclone:
-        keys = f":s3,provider=Other,access_key_id={USER},secret_access_key={SECRET},endpoint="
-        paths = [f"{keys}'http://127.0.0.1:{bench.s3}':large", f"{keys}'{bench.url()}':cold/copy"]
+        keys = f":s3,provider=Other,access_key_id={ROOT},secret_access_key={SECRET},endpoint="
+        paths = [f"{keys}'{bench.cluster.endpoint}':large", f"{keys}'{bench.url()}':cold/copy"]
         flags = ["--config=", "--transfers=32", "--multi-thread-streams=32"]
         flags += ["--s3-upload-concurrency=32", "--s3-chunk-size=16M"]
-        began, cpu = time.monotonic(), bench.cpu_seconds()
+        began, cpu = time.monotonic(), bench.cluster.cpu_seconds()
         cpu += sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2])
         subprocess.run([program, "copy", *flags, *paths], env={}, check=True)
-        cpu = bench.cpu_seconds() + sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2]) - cpu
+        cpu = (
+            bench.cluster.cpu_seconds()
+            + sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2])
+            - cpu
+        )
         print(f"rclone: {1024 / (time.monotonic() - began):.1f} MiB/s, {cpu:.1f} CPU seconds")
     for action in ("migrate", "recall"):
-        one, cpu = bench.move(action, "chunk"), bench.cpu_seconds()
+        one, cpu = bench.move(action, "chunk"), bench.cluster.cpu_seconds()
         many = bench.move(action, "large")
         print(f"{action}: {many:.1f} MiB/s, {many / one:.1f} times one stream,", end=" ")
-        print(f"{bench.cpu_seconds() - cpu:.1f} CPU seconds", flush=True)
+        print(f"{bench.cluster.cpu_seconds() - cpu:.1f} CPU seconds", flush=True)
 
 
 def gateways(bench: Bench) -> None:
-    def node(number: int, s3: int, admin: int) -> list[str]:
-        folder = bench.folder / f"node-{number}"
+    def start_node(*command: str) -> tuple[str, str]:
+        """Returns the node's S3 and admin addresses."""
+        folder = cluster.folder / f"node-{len(cluster.servers)}"
         drives = [folder / f"drive-{slot}" for slot in range(3)]
         for drive in drives:
             drive.mkdir(parents=True)
         flags = ["--drives", *map(str, drives), "--allow-folders", "--drive-capacity", "8GiB"]
         flags += ["--config", str(folder / "node.toml"), "--state", str(folder / "state")]
-        ports = {"s3": s3, "admin": admin, "meta": free_port(), "data": free_port()}
+        ports = dict(zip(("s3", "admin", "meta", "data"), free_ports(4), strict=True))
         flags += [f"--{name}-port={port}" for name, port in ports.items()]
-        return [*flags, "--address", "127.0.0.1", "--foreground"]
+        cluster.serve(cluster.program, *command, *flags, "--address", "127.0.0.1", "--foreground")
+        s3, admin = (f"127.0.0.1:{ports[name]}" for name in ("s3", "admin"))
+        cluster.wait_until("start", lambda: http_get(cluster.connect(s3), "/"))
+        return s3, admin
 
+    cluster = bench.cluster
     bench.relay.delay, bench.relay.rate, bench.relay.by_process = 0.025, 12 * MIB, True
-    bench.start("cluster", "create", "--profile", "2+1", *node(1, bench.s3, bench.admin))
+    cluster.address, cluster.admin_address = start_node("cluster", "create", "--profile", "2+1")
     bench.add_tier()
     for bucket, count in (("one", 100), ("three", 300)):
         bench.fill(bucket, count, 4 * MIB)
     one = bench.move("premigrate", "one")
-    for number in (2, 3):
-        token, port = bench.run("cluster", "token", "join")["token"], free_port()
-        command = [sys.argv[1], "join", token, *node(number, port, free_port())]
-        bench.stack.enter_context(serving(command, port))
+    for _ in range(2):
+        start_node("join", cluster.admin("cluster", "token", "join")["token"])
     time.sleep(10)
     three = bench.move("premigrate", "three")
     print(f"one gateway {one:.1f} MiB/s, three {three:.1f} MiB/s: {three / one:.2f} times")
@@ -223,13 +187,11 @@ def gateways(bench: Bench) -> None:
 def main() -> None:
     if sys.argv[3:4] not in (["bill"], ["streams"], ["gateways"]):
         sys.exit(__doc__)
-    with tempfile.TemporaryDirectory() as folder, ExitStack() as stack:
-        relay = Relay(free_port())
-        minio = [sys.argv[2], "server", f"{folder}/minio", "--quiet"]
-        stack.enter_context(serving([*minio, f"--address=127.0.0.1:{relay.target}"], relay.target))
-        client(relay.target).create_bucket(Bucket="cold")
+    with minio(sys.argv[2]) as cold, closing(Enfilade(sys.argv[1])) as cluster:
+        relay = Relay(int(cold.address.rpartition(":")[2]))
+        cold.client().create_bucket(Bucket="cold")
         threading.Thread(target=asyncio.run, args=[relay.serve()], daemon=True).start()
-        bench = Bench(Path(folder), relay, stack)
+        bench = Bench(cluster, relay)
         match sys.argv[3]:
             case "bill":
                 bill(bench)
@@ -240,4 +202,4 @@ def main() -> None:
 
 
 if __name__ == "__main__":
-    main()
+    run_script(main)

@@ -9,20 +9,18 @@ folder. Fails if the bandwidth grows by less than a factor of 1.7.
 """
 
 import http.client
-import json
 import os
-import subprocess
 import sys
-import tempfile
 import time
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
-from typing import Any
 
-import boto3
-from botocore.config import Config
+from benchmark.processes import run_script
+from benchmark.servers import (
+    Enfilade,
+    enfilade,
+)
 
-ROOT, SECRET, BUCKET = "benchroot", "benchpassword", "growth"
+BUCKET = "growth"
 ENCLOSURES, DRIVES, DRIVE_RATE = 6, 4, "2MiB"
 WRITERS, BODY = 48, os.urandom(512 << 10)
 WARM_UP_SECONDS, SECONDS, SETTLE_SECONDS = 2, 10, 5
@@ -45,25 +43,13 @@ def write(url: str, start: float) -> int:
 
 
 class Cluster:
-    def __init__(self, program: str, run: dict[str, Any]) -> None:
-        self.program, self.admin_url = program, f"http://{run['admin']}"
-        s3 = boto3.client(
-            "s3",
-            "us-east-1",
-            endpoint_url=f"http://{run['s3']}",
-            aws_access_key_id=ROOT,
-            aws_secret_access_key=SECRET,
-            config=Config(signature_version="s3v4"),
-        )
+    def __init__(self, servers: Enfilade) -> None:
+        self.admin, s3 = servers.admin, servers.client()
         s3.create_bucket(Bucket=BUCKET)
         self.urls = [
             s3.generate_presigned_url("put_object", {"Bucket": BUCKET, "Key": str(writer)})
             for writer in range(WRITERS)
         ]
-
-    def admin(self, *words: str) -> Any:
-        command = [self.program, *words, "--json", "--admin", self.admin_url]
-        return json.loads(subprocess.check_output(command))
 
     def open_volumes(self) -> list[list[str]]:
         """The drives of each open volume."""
@@ -103,28 +89,14 @@ def measure(cluster: Cluster) -> float:
 def main() -> None:
     if len(sys.argv) != 2:
         sys.exit(__doc__)
-    program = os.path.abspath(sys.argv[1])
-    os.environ.update(
-        ENFILADE_ROOT_USER=ROOT, ENFILADE_ROOT_PASSWORD=SECRET, AWS_EC2_METADATA_DISABLED="true"
-    )
-    with tempfile.TemporaryDirectory() as folder, Path(folder, "log").open("w") as log:
-        up = [program, "up", "--s3", "127.0.0.1:0", "--admin", "127.0.0.1:0"]
-        up += ["--enclosures", str(ENCLOSURES), "--drives", str(DRIVES)]
-        up += ["--drive-capacity", "1GiB", "--drive-write-rate", DRIVE_RATE]
-        server = subprocess.Popen(up, cwd=folder, stdout=log, stderr=log)
-        try:
-            while "is ready" not in (text := Path(log.name).read_text()):
-                if server.poll() is not None:
-                    sys.exit(f"the cluster failed to start:\n{text}")
-                time.sleep(0.1)
-            ratio = measure(Cluster(program, json.loads(Path(folder, "data/run.json").read_text())))
-        finally:
-            server.kill()
-            server.wait()
+    flags = ["--enclosures", str(ENCLOSURES), "--drives", str(DRIVES)]
+    flags += ["--drive-capacity", "1GiB", "--drive-write-rate", DRIVE_RATE]
+    with enfilade(sys.argv[1], *flags) as servers:
+        ratio = measure(Cluster(servers))
     print(f"ratio: {ratio:.2f}")
     if ratio < RATIO_MIN:
         sys.exit(f"the bandwidth grew by less than a factor of {RATIO_MIN}")
 
 
 if __name__ == "__main__":
-    main()
+    run_script(main)

@@ -7,20 +7,19 @@ Installs examples/label-images and scikit-image's photographs in a temporary fol
 backfill, and then the same photographs in the labeller's code without a cluster.
 """
 
-import json
 import os
 import statistics
 import subprocess
 import sys
-import tempfile
 import time
 import tomllib
+from contextlib import closing
 from pathlib import Path
 
-import boto3
+from benchmark.processes import run_script
+from benchmark.servers import Enfilade
 
 INSTALL = Path(__file__).resolve().parents[1] / "examples/label-images/install.py"
-ROOT, SECRET = "benchroot", "benchpassword"
 ROUNDS, COPIES = 5, 25
 NAMES = ("astronaut.png", "chelsea.png", "coffee.png", "motorcycle_left.png")
 # Enlarges the photographs to a camera's size, with noise that gives them its file size too.
@@ -65,20 +64,17 @@ def cpu_seconds(pid: int) -> tuple[float, float]:
     return total, labeller
 
 
-def measure(binary: str, folder: Path, bucket: str, files: list[Path]) -> None:
-    running = json.loads((folder / "data/run.json").read_text())
-    os.environ["ENFILADE_ADMIN"] = f"http://{running['admin']}"
-    keys = {"aws_access_key_id": ROOT, "aws_secret_access_key": SECRET}
-    s3 = boto3.client("s3", "us-east-1", endpoint_url=f"http://{running['s3']}", **keys)
+def measure(cluster: Enfilade, bucket: str, files: list[Path]) -> None:
+    s3 = cluster.client()
     s3.create_bucket(Bucket=bucket)
     for number, file in enumerate(files):
         s3.put_object(Bucket=bucket, Key=str(number), Body=file.read_bytes())
-    run(binary, "bucket", "set", bucket, "--extract", "on", "--wait")
-    labelled = run(binary, "search", bucket, "external.labels.model IS NOT NULL", "--json")
+    cluster.command("bucket", "set", bucket, "--extract", "on", "--wait")
+    labelled = cluster.command("search", bucket, "external.labels.model IS NOT NULL", "--json")
     if len(labelled.splitlines()) != len(files):
         sys.exit("bench-labels.py: some photographs were not labelled")
 
-    rounds = [one_round(binary, folder, running["pid"], bucket, files) for _ in range(ROUNDS)]
+    rounds = [one_round(cluster, bucket, files) for _ in range(ROUNDS)]
     size = statistics.mean(file.stat().st_size for file in files) / 1e6
     print(f"{bucket}, {size:.1f} MB each; median (lowest to highest) of {ROUNDS} rounds:")
     for title in rounds[0]:
@@ -87,11 +83,10 @@ def measure(binary: str, folder: Path, bucket: str, files: list[Path]) -> None:
         print(f"  {title:34}{middle:7.2f} ({values[0]:.2f} to {values[-1]:.2f})", flush=True)
 
 
-def one_round(
-    binary: str, folder: Path, pid: int, bucket: str, files: list[Path]
-) -> dict[str, float]:
+def one_round(cluster: Enfilade, bucket: str, files: list[Path]) -> dict[str, float]:
+    folder, pid = cluster.folder, cluster.pid
     start, before = time.monotonic(), cpu_seconds(pid)
-    run(binary, "bucket", "set", bucket, "--extract-again", "--wait")
+    cluster.command("bucket", "set", bucket, "--extract-again", "--wait")
     middle, after = time.monotonic(), cpu_seconds(pid)
     # The extractor has no environment either, and variables can select other kernels of OpenBLAS.
     alone = run("env", "-i", folder / "venv/bin/python", "-c", ALONE, *files, cwd=folder)
@@ -112,33 +107,27 @@ def one_round(
     }
 
 
-def main(binary: str, folder: Path, model: list[str]) -> None:
-    (folder / "data").mkdir()
+def install_and_measure(cluster: Enfilade, model: list[str]) -> None:
+    folder = cluster.folder
+    cluster.data.mkdir()
     section = run(sys.executable, INSTALL, folder, *(f"--model={name}" for name in model))
-    (folder / "data/config.toml").write_text(section)
+    (cluster.data / "config.toml").write_text(section)
     python = tomllib.loads(section)["extractors"][0]["command"][0]
     run(python, "-m", "pip", "install", "--no-deps", "--target", folder, "scikit-image==0.26.0")
     small = [folder / "skimage/data" / name for name in NAMES]
     run(python, "-c", ENLARGE, *small)
 
-    os.environ.update(ENFILADE_ROOT_USER=ROOT, ENFILADE_ROOT_PASSWORD=SECRET)
-    os.environ.update(AWS_EC2_METADATA_DISABLED="true")
-    log = folder / "log"
-    up = [binary, "up", "--s3", "127.0.0.1:0", "--admin", "127.0.0.1:0"]
-    with log.open("w") as out, subprocess.Popen(up, cwd=folder, stdout=out, stderr=out) as server:
-        try:
-            while "ready" not in log.read_text():
-                if server.poll() is not None:
-                    sys.exit(log.read_text())
-                time.sleep(0.1)
-            measure(binary, folder, "small-png", small * COPIES)
-            measure(binary, folder, "large-jpeg", [Path(f"{file}.jpg") for file in small] * COPIES)
-        finally:
-            server.terminate()
+    cluster.up()
+    measure(cluster, "small-png", small * COPIES)
+    measure(cluster, "large-jpeg", [Path(f"{file}.jpg") for file in small] * COPIES)
+
+
+def main() -> None:
+    if len(sys.argv) not in (2, 3):
+        sys.exit(__doc__)
+    with closing(Enfilade(sys.argv[1])) as cluster:
+        install_and_measure(cluster, sys.argv[2:])
 
 
 if __name__ == "__main__":
-    if len(sys.argv) not in (2, 3):
-        sys.exit(__doc__)
-    with tempfile.TemporaryDirectory() as scratch:
-        main(os.path.abspath(sys.argv[1]), Path(scratch), sys.argv[2:])
+    run_script(main)

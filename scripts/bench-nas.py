@@ -12,7 +12,6 @@ loopback, and puts the volume and the plain folder on one XFS image. The sides t
 """
 
 import os
-import re
 import socket
 import statistics
 import subprocess
@@ -25,21 +24,12 @@ from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
 from pathlib import Path
 
-import boto3
+from benchmark import servers
+from benchmark.processes import peak_mib, run_script
 
-USER, SECRET, MIB, ROUNDS = "benchroot", "benchpassword", 1024, 5
-ENVIRONMENT = os.environ | {
-    **dict.fromkeys(["ENFILADE_ROOT_USER", "AWS_ACCESS_KEY_ID", "AWSACCESSKEYID"], USER),
-    **dict.fromkeys(["ENFILADE_ROOT_PASSWORD", "AWS_SECRET_ACCESS_KEY"], SECRET),
-    "AWSSECRETACCESSKEY": SECRET,
-    "ENFILADE_LOG": "error",
-    "AWS_EC2_METADATA_DISABLED": "true",
-}
-
-
-def free_port() -> int:
-    with socket.create_server(("127.0.0.1", 0)) as free:
-        return int(free.getsockname()[1])
+MIB, ROUNDS = 1024, 5
+ENVIRONMENT = os.environ | servers.ENVIRONMENT | {"ENFILADE_LOG": "error"}
+ENVIRONMENT |= {"AWSACCESSKEYID": servers.ROOT, "AWSSECRETACCESSKEY": servers.SECRET}
 
 
 def run(*words: object) -> None:
@@ -49,11 +39,6 @@ def run(*words: object) -> None:
 def listens(port: int) -> bool:
     with socket.socket() as client:
         return client.connect_ex(("127.0.0.1", port)) == 0
-
-
-def is_ready(port: int) -> bool:
-    probe = ["curl", "--fail", "--silent", f"http://127.0.0.1:{port}/health/ready"]
-    return subprocess.call(probe, stdout=subprocess.DEVNULL) == 0
 
 
 @contextmanager
@@ -111,7 +96,7 @@ def resident(mount: Path, plain: Path) -> None:
 
 
 def small_files(mount: Path, plain: Path, folder: Path, other: str = "XFS") -> None:
-    port, samba, frames = free_port(), folder / "samba", folder / "frames"
+    port, samba, frames = servers.free_ports(1)[0], folder / "samba", folder / "frames"
     for path in (samba, frames):
         path.mkdir()
     for number in range(500):
@@ -136,9 +121,8 @@ def small_files(mount: Path, plain: Path, folder: Path, other: str = "XFS") -> N
         compare("put 500 files of 16 KiB over SMB", sides, os.sync)
 
 
-def streaming(mount: Path, folder: Path, endpoint: str, rclone: str) -> None:
-    keys = {"aws_access_key_id": USER, "aws_secret_access_key": SECRET}
-    s3 = boto3.client("s3", "us-east-1", endpoint_url=endpoint, **keys)
+def streaming(mount: Path, folder: Path, cluster: servers.Enfilade, rclone: str) -> None:
+    s3, endpoint = cluster.client(), cluster.endpoint
     s3.put_object(Bucket="bench", Key="cold", Body=os.urandom(MIB << 20))
     while not (mount / "cold").exists():
         time.sleep(0.1)
@@ -201,10 +185,11 @@ def mounted(enfilade: str, backing: Path, init: list[str], *flags: object) -> It
         yield mount
 
 
-def cold_frames(programs: dict[str, str], disk: Path, port: int, mebibytes: int) -> None:
+def cold_frames(
+    programs: dict[str, str], disk: Path, cluster: servers.Enfilade, mebibytes: int
+) -> None:
     """Reads 200 stubs in order. Each round has new ones, and both volumes are idle before it."""
-    keys = {"aws_access_key_id": USER, "aws_secret_access_key": SECRET}
-    s3 = boto3.client("s3", "us-east-1", endpoint_url=f"http://127.0.0.1:{port}", **keys)
+    s3, port = cluster.client(), int(cluster.address.rpartition(":")[2])
     body = os.urandom(mebibytes << 20)
     times: dict[str, list[float]] = {name: [] for name in programs}
     for turn in range(3):
@@ -237,9 +222,7 @@ def memory(mount: Path, pid: int, count: int) -> None:
 
 
 def report_memory(pid: int, count: int) -> None:
-    status = Path(f"/proc/{pid}/status").read_text()
-    peak = int(re.findall(r"VmHWM:\s*(\d+)", status)[0]) >> 10
-    print(f"{count} files: the daemon's peak memory is {peak} MiB")
+    print(f"{count} files: the daemon's peak memory is {peak_mib(pid):.0f} MiB")
 
 
 def history(enfilade: str, mount: Path, pid: int, count: int) -> None:
@@ -267,16 +250,14 @@ def history(enfilade: str, mount: Path, pid: int, count: int) -> None:
 def main(enfilade: str, mode: str, *more: str) -> None:
     with ExitStack() as stack:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
-        disk, mount, s3, admin = folder / "disk", folder / "mount", free_port(), free_port()
+        disk, mount = folder / "disk", folder / "mount"
         disk.mkdir()
         run("truncate", "-s", "8G", folder / "image")
         run("/usr/sbin/mkfs.xfs", "-q", folder / "image")
         run("mount", "-o", "loop", folder / "image", disk)
         stack.callback(run, "umount", "-l", disk)
-        ports = ["--s3", f"127.0.0.1:{s3}", "--admin", f"127.0.0.1:{admin}"]
-        up = [enfilade, "up", "--data", folder / "data", *ports]
-        stack.enter_context(serving(partial(is_ready, admin), *up))
-        ENVIRONMENT["ENFILADE_ADMIN"] = f"http://127.0.0.1:{admin}"
+        cluster = stack.enter_context(servers.enfilade(enfilade))
+        ENVIRONMENT["ENFILADE_ADMIN"] = cluster.admin_url
         run(enfilade, "nas", "init", "bench", "--backing", disk / "volume")
         daemon = [enfilade, "nas", "mount", disk / "volume", mount, "--idle=1h", "--supervised"]
         pid = stack.enter_context(serving(mount.is_mount, *daemon))
@@ -288,7 +269,7 @@ def main(enfilade: str, mode: str, *more: str) -> None:
             return
         if mode == "frames":
             size = int(more[1]) if more[1:] else 2
-            cold_frames({"volume": enfilade, "former": more[0]}, disk, s3, size)
+            cold_frames({"volume": enfilade, "former": more[0]}, disk, cluster, size)
             return
         if mode == "audit":
             flags = ["--idle=1h", "--audit-log", folder / "access.log"]
@@ -298,10 +279,10 @@ def main(enfilade: str, mode: str, *more: str) -> None:
         (disk / "plain").mkdir()
         resident(mount, disk / "plain")
         small_files(mount, disk / "plain", folder)
-        streaming(mount, folder, f"http://127.0.0.1:{s3}", *more)
+        streaming(mount, folder, cluster, *more)
 
 
 if __name__ == "__main__":
     if len(sys.argv) < 3 or sys.argv[2] not in ("speed", "frames", "audit", "memory", "history"):
         sys.exit(__doc__)
-    main(*sys.argv[1:])
+    run_script(lambda: main(*sys.argv[1:]))

@@ -16,19 +16,17 @@ import random
 import signal
 import socket
 import struct
-import subprocess
 import sys
-import tempfile
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
-import boto3
-from botocore.config import Config
+from benchmark.processes import run_script
+from benchmark.servers import (
+    enfilade,
+)
 
-ROOT, SECRET = "benchroot", "benchpassword"
 OBJECT = {"Bucket": "bench", "Key": "events.csv"}
 QUERY = "SELECT * FROM S3Object s WHERE s.category = 'c42'"
 ISOLATED = "BENCH_PUSHDOWN_ISOLATED"
@@ -48,22 +46,6 @@ def loopback_bytes() -> int:
     lines = Path("/proc/self/net/dev").read_text().splitlines()
     counters = dict(line.strip().split(":") for line in lines if ":" in line)
     return int(counters["lo"].split()[0])
-
-
-@contextmanager
-def start(folder: Path) -> Iterator[Any]:
-    """Runs a cluster, and yields the contents of its run.json."""
-    ports = ["--s3", "127.0.0.1:0", "--admin", "127.0.0.1:0"]
-    command = [sys.argv[1], "up", "--processes", "--drives", "1", "--data", str(folder), *ports]
-    command += sys.argv[3:]
-    env = {"ENFILADE_ROOT_USER": ROOT, "ENFILADE_ROOT_PASSWORD": SECRET, "ENFILADE_LOG": "error"}
-    with subprocess.Popen(command, env=os.environ | env, stdout=subprocess.PIPE, text=True) as up:
-        try:
-            if not any("ready" in line for line in up.stdout or ()):
-                sys.exit("the cluster did not start")
-            yield json.loads((folder / "run.json").read_text())
-        finally:
-            up.terminate()
 
 
 def write_table(path: Path, size: int) -> tuple[str, str]:
@@ -118,23 +100,19 @@ def main() -> None:
     if len(sys.argv) < 3 or not sys.argv[2].isdigit():
         sys.exit(__doc__)
     isolate()
-    os.environ["AWS_EC2_METADATA_DISABLED"] = "true"
-    with tempfile.TemporaryDirectory() as folder, start(Path(folder, "data")) as run:
-        table = Path(folder, "table")
+    with enfilade(sys.argv[1], "--processes", "--drives", "1", *sys.argv[3:]) as cluster:
+        table, s3 = cluster.folder / "table", cluster.client()
         whole, selected = write_table(table, int(sys.argv[2]) << 20)
-        keys = {"aws_access_key_id": ROOT, "aws_secret_access_key": SECRET}
-        url, config = f"http://{run['s3']}", Config(proxies={})
-        s3 = boto3.client("s3", "us-east-1", endpoint_url=url, config=config, **keys)
         s3.create_bucket(Bucket=OBJECT["Bucket"])
         s3.upload_file(str(table), **OBJECT)
         size = table.stat().st_size
         measure("get", get(s3), whole, size)
         for _ in range(5):
             measure("select", select(s3), selected, size)
-        for enclosure in run["enclosures"][-2:]:
+        for enclosure in cluster.run_file["enclosures"][-2:]:
             os.kill(enclosure["pid"], signal.SIGKILL)
         measure("select with two enclosures down", select(s3), selected, size)
 
 
 if __name__ == "__main__":
-    main()
+    run_script(main)

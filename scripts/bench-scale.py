@@ -18,26 +18,27 @@ import os
 import random
 import re
 import shutil
-import signal
 import statistics
 import struct
 import subprocess
 import sys
-import tempfile
 import time
 import zlib
 from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import closing, contextmanager, suppress
 from functools import partial
 from pathlib import Path
 from typing import Any
 from urllib.request import urlopen
 
-import boto3
+from benchmark.processes import Failure, peak_mib, run_script
+from benchmark.servers import (
+    Enfilade,
+)
 
-ROOT, SECRET, BUCKET = "benchroot", "benchpassword", "bench"
-MIB, CONNECTIONS = 1 << 20, 64
+BUCKET = "bench"
+MIB, CONNECTIONS, PATIENCE_SECONDS = 1 << 20, 64, 900
 REBUILT = r"^enfilade_storage_node_rebuilt_fragments_total\S* (\d+)"
 MANY_VOLUMES = "--enclosures 3 --profile 2+1 --limit new_volumes_a_minute=65536"
 
@@ -62,7 +63,7 @@ def image(number: int, size: int) -> bytes:
     return b"\x89PNG\r\n\x1a\n" + head + pixels + chunk(b"IEND")
 
 
-def until(test: Callable[[], object], seconds: float = 900) -> float:
+def until(test: Callable[[], object], seconds: float = PATIENCE_SECONDS) -> float:
     start = time.monotonic()
     while not test():
         if time.monotonic() > start + seconds:
@@ -77,17 +78,10 @@ def require(holds: bool, what: str) -> None:
 
 
 class Cluster:
-    def __init__(self, program: str, folder: Path, flags: list[str]) -> None:
-        self.program, self.folder, self.flags = program, folder, flags
-        self.data = folder / "data"
+    def __init__(self, servers: Enfilade, flags: list[str]) -> None:
+        self.servers, self.flags, self.data = servers, flags, servers.data
         self.start()
-        s3 = boto3.client(
-            "s3",
-            "us-east-1",
-            endpoint_url=f"http://{self.run['s3']}",
-            aws_access_key_id=ROOT,
-            aws_secret_access_key=SECRET,
-        )
+        s3 = servers.client()
         s3.create_bucket(Bucket=BUCKET)
         resource = f"arn:aws:s3:::{BUCKET}/*"
         allow = {
@@ -100,43 +94,14 @@ class Cluster:
         s3.put_bucket_policy(Bucket=BUCKET, Policy=json.dumps(policy))
 
     def start(self) -> None:
-        up = [
-            self.program,
-            "up",
-            "--s3",
-            "127.0.0.1:0",
-            "--admin",
-            "127.0.0.1:0",
-            *self.flags,
-        ]
-        log = self.folder / "log"
-        with log.open("w") as out:
-            self.server = subprocess.Popen(
-                up, cwd=self.folder, stdout=out, stderr=out, start_new_session=True
-            )
-        until(lambda: "is ready" in log.read_text() or self.server.poll() is not None)
-        require(self.server.poll() is None, log.read_text())
-        self.run = json.loads((self.data / "run.json").read_text())
-
-    def kill(self) -> None:
-        if self.server.poll() is None:
-            children = Path(f"/proc/{self.server.pid}/task").glob("*/children")
-            pids = [int(pid) for file in children for pid in file.read_text().split()]
-            for pid in [self.server.pid, *pids]:
-                os.kill(pid, signal.SIGKILL)
-            self.server.wait()
+        self.servers.launch(*self.flags)
+        self.servers.wait_ready(PATIENCE_SECONDS)
 
     def admin(self, *words: str) -> Any:
         """The command's JSON; None if it fails."""
-        command = [
-            self.program,
-            *words,
-            "--json",
-            "--admin",
-            f"http://{self.run['admin']}",
-        ]
-        done = subprocess.run(command, capture_output=True, check=False)
-        return json.loads(done.stdout) if done.returncode == 0 else None
+        with suppress(Failure):
+            return self.servers.admin(*words)
+        return None
 
     def send(
         self,
@@ -146,7 +111,7 @@ class Cluster:
         make: Callable[[int, int], bytes] = body,
     ) -> None:
         """Writes, deletes or verifies objects, with anonymous requests."""
-        address, queue = self.run["s3"], iter(numbers)
+        address, queue = self.servers.address, iter(numbers)
 
         async def connection() -> None:
             host, port = address.rsplit(":", 1)
@@ -199,7 +164,7 @@ class Cluster:
 
     def cpu(self) -> float:
         """The CPU seconds of the server and of its finished children."""
-        fields = Path(f"/proc/{self.server.pid}/stat").read_text().rsplit(")", 1)[1].split()
+        fields = Path(f"/proc/{self.servers.pid}/stat").read_text().rsplit(")", 1)[1].split()
         return sum(map(int, fields[11:15])) / os.sysconf("SC_CLK_TCK")
 
     def saved_bytes(self, kinds: str) -> int:
@@ -215,11 +180,12 @@ class Cluster:
 
     def restore(self, *words: str) -> float:
         """Loses all metadata replicas, and returns the time until the cluster accepts writes."""
-        self.kill()
+        self.servers.stop()
         for meta in self.data.glob("enclosures/*/meta"):
             shutil.rmtree(meta)
-        start, restore = time.monotonic(), [self.program, "meta", "restore", *words]
-        until(lambda: subprocess.call(restore, cwd=self.folder) == 0, 5)
+        start, restore = time.monotonic(), [self.servers.program, "meta", "restore", *words]
+        restore += ["--data", str(self.data)]
+        until(lambda: subprocess.call(restore, env=self.servers.environment) == 0, 5)
         self.start()
         until(lambda: self.admin("meta", "restore", "finish"))
         return time.monotonic() - start
@@ -227,12 +193,8 @@ class Cluster:
 
 @contextmanager
 def cluster(program: str, flags: str) -> Iterator[Cluster]:
-    with tempfile.TemporaryDirectory() as folder:
-        started = Cluster(program, Path(folder), flags.split())
-        try:
-            yield started
-        finally:
-            started.kill()
+    with closing(Enfilade(program)) as servers:
+        yield Cluster(servers, flags.split())
 
 
 def load(one: Cluster, objects: int) -> None:
@@ -248,15 +210,14 @@ def figures(one: Cluster, objects: int, idle: float, status: float) -> list[floa
     one.send("PUT", range(1, objects, objects // 2000), 16)
     time.sleep(12)
     saved = one.saved_bytes("[ls]*") - saved
-    process = Path(f"/proc/{one.server.pid}/status").read_text()
-    peak = int(process.split("VmHWM:")[1].split()[0]) / 1024
+    peak = peak_mib(one.servers.pid)
     print(
         f"{objects} objects, {len(one.admin('partition', 'list')) - 1} partitions, "
         f"{one.sealed()} volumes: idle {idle:.1%} of a core, status {status * 1000:.0f} ms, "
         f"{saved} bytes saved for 2000 writes, at most {peak:.0f} MiB"
     )
     print(f"restored in {one.restore('--latest'):.0f} s")
-    one.kill()
+    one.servers.stop()
     return [idle, status, saved]
 
 
@@ -312,7 +273,7 @@ def fragments(program: str) -> None:
         require(one.admin("drive", "fail", lost, "--force"), "drive fail")
         until(lambda: one.is_rebuilt(lost))
         cpu = one.cpu() - before
-        with urlopen(f"http://{one.run['admin']}/metrics") as response:
+        with urlopen(f"{one.servers.admin_url}/metrics") as response:
             count = sum(map(int, re.findall(REBUILT, response.read().decode(), re.MULTILINE)))
         print(f"{count} fragments, each in {cpu / count * 1e6:.0f} µs of CPU time")
 
@@ -347,7 +308,7 @@ def merge(program: str) -> None:
         for first in range(0, 2000, 20):
             one.send("PUT", range(first, first + 20), 200_000)
             time.sleep(1)
-        backup, before = str(one.folder / "backup"), one.sealed()
+        backup, before = str(one.servers.folder / "backup"), one.sealed()
         require(one.admin("meta", "backup", backup), "the backup")
         one.send("DELETE", (number for number in range(2000) if number not in kept), 0)
         took = until(lambda: one.sealed() <= before / 4)
@@ -367,15 +328,7 @@ def extract(program: str) -> None:
             "the extraction",
         )
         cpu, took = one.cpu() - before, time.monotonic() - start
-        search = [
-            program,
-            "search",
-            BUCKET,
-            "image.width = 50000",
-            "--admin",
-            f"http://{one.run['admin']}",
-        ]
-        found = subprocess.check_output(search, text=True)
+        found = one.servers.command("search", BUCKET, "image.width = 50000")
         require(all(key(number) in found for number in range(count)), "the extracted fields")
         print(f"{count / cpu:.0f} images per CPU second, {count / took:.0f} per second")
 
@@ -386,13 +339,8 @@ def main() -> None:
     }
     if len(sys.argv) < 3 or sys.argv[2] not in runs:
         sys.exit(__doc__)
-    os.environ.update(
-        ENFILADE_ROOT_USER=ROOT,
-        ENFILADE_ROOT_PASSWORD=SECRET,
-        AWS_EC2_METADATA_DISABLED="true",
-    )
     runs[sys.argv[2]](os.path.abspath(sys.argv[1]), *sys.argv[3:])
 
 
 if __name__ == "__main__":
-    main()
+    run_script(main)

@@ -9,17 +9,17 @@ Each has a content type, user metadata and two tags. The flags go to `enfilade u
 
 import asyncio
 import json
-import os
 import statistics
-import subprocess
 import sys
-import tempfile
 import time
-from pathlib import Path
 
-import boto3
+from benchmark.processes import run_script
+from benchmark.servers import (
+    Enfilade,
+    enfilade,
+)
 
-ROOT, SECRET, BUCKET = "benchroot", "benchpassword", "bench"
+BUCKET = "bench"
 ROUNDS, CONNECTIONS, SHOWS = 5, 128, 1000
 # Each expression matches the objects whose number is 7 modulo the divisor, or none.
 CASES = (
@@ -54,14 +54,8 @@ async def fill(address: str, objects: int) -> None:
     await asyncio.gather(*(write(address, share) for share in shares))
 
 
-def create_bucket(address: str) -> None:
-    client = boto3.client(
-        "s3",
-        "us-east-1",
-        endpoint_url=f"http://{address}",
-        aws_access_key_id=ROOT,
-        aws_secret_access_key=SECRET,
-    )
+def create_bucket(cluster: Enfilade) -> None:
+    client = cluster.client()
     client.create_bucket(Bucket=BUCKET)
     statement = {
         "Effect": "Allow",
@@ -73,14 +67,13 @@ def create_bucket(address: str) -> None:
     client.put_bucket_policy(Bucket=BUCKET, Policy=json.dumps(policy))
 
 
-def measure(binary: str, environment: dict[str, str], objects: int) -> None:
+def measure(cluster: Enfilade, objects: int) -> None:
     print("| Expression | Matches | Median | Range |\n|---|---|---|---|")
     for expression, divisor in CASES:
         expected, seconds = len(range(7, objects, divisor)) if divisor else 0, []
         for _ in range(ROUNDS):
             began = time.monotonic()
-            command = [binary, "search", BUCKET, expression, "--json"]
-            lines = subprocess.check_output(command, env=environment).count(b"\n")
+            lines = cluster.command("search", BUCKET, expression, "--json").count("\n")
             seconds.append(time.monotonic() - began)
             if lines != expected:
                 raise RuntimeError(f"{expression} found {lines} objects instead of {expected}")
@@ -92,27 +85,11 @@ def main() -> None:
     if len(sys.argv) < 2:
         sys.exit(__doc__)
     binary, objects = sys.argv[1], int(sys.argv[2]) if len(sys.argv) > 2 else 1_000_000
-    os.environ["AWS_EC2_METADATA_DISABLED"] = "true"
-    environment = {
-        "ENFILADE_ROOT_USER": ROOT,
-        "ENFILADE_ROOT_PASSWORD": SECRET,
-        "ENFILADE_LOG": "error",
-    }
-    with tempfile.TemporaryDirectory() as folder:
-        command = [binary, "up", "--data", folder, "--s3", "127.0.0.1:0", "--admin", "127.0.0.1:0"]
-        command += ["--drives", "1", *sys.argv[3:]]
-        with subprocess.Popen(command, env=environment, stdout=subprocess.PIPE) as process:
-            try:
-                if not any(b"ready" in line for line in process.stdout or ()):
-                    sys.exit("the cluster did not start")
-                addresses = json.loads(Path(folder, "run.json").read_text())
-                create_bucket(addresses["s3"])
-                asyncio.run(fill(addresses["s3"], objects))
-                admin = {"ENFILADE_ADMIN": f"http://{addresses['admin']}"}
-                measure(binary, environment | admin, objects)
-            finally:
-                process.terminate()
+    with enfilade(binary, "--drives", "1", *sys.argv[3:]) as cluster:
+        create_bucket(cluster)
+        asyncio.run(fill(cluster.address, objects))
+        measure(cluster, objects)
 
 
 if __name__ == "__main__":
-    main()
+    run_script(main)

@@ -13,20 +13,18 @@ import json
 import os
 import ssl
 import statistics
-import subprocess
 import sys
-import tempfile
-import time
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable
 from functools import partial
-from pathlib import Path
 from typing import Any
 
-import boto3
-from botocore.config import Config
+from benchmark.processes import cpu_seconds, run_script
+from benchmark.servers import (
+    SECRET,
+    enfilade,
+)
 
-ROOT, USER, SECRET = "benchroot", "benchuser", "benchpassword"
+USER = "benchuser"
 ROUNDS, GETS, LARGE_BYTES, LARGE_COUNT = 5, 10_000, 64 << 20, 4
 POLICY = {
     "Version": "2012-10-17",
@@ -38,18 +36,6 @@ POLICY = {
         "Condition": {"NotIpAddress": {"aws:SourceIp": "127.0.0.0/8"}},
     },
 }
-
-
-def client(url: str, access_key: str, certificate: str | None = None) -> Any:
-    return boto3.client(
-        "s3",
-        "us-east-1",
-        endpoint_url=url,
-        verify=certificate,
-        aws_access_key_id=access_key,
-        aws_secret_access_key=SECRET,
-        config=Config(signature_version="s3v4"),
-    )
 
 
 def repeat(s3: Any, bucket: str, key: str, count: int, body: bytes | None = None) -> None:
@@ -69,19 +55,14 @@ def repeat(s3: Any, bucket: str, key: str, count: int, body: bytes | None = None
     connection.close()
 
 
-def cpu_seconds(pid: int) -> float:
-    fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
-    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
-
-
 def compare(pids: list[int], title: str, scale: float, *cases: Callable[[], None]) -> None:
     """Prints the median CPU time of a baseline and of its variants, multiplied by `scale`."""
     samples: list[list[float]] = [[] for _ in cases]
     for _ in range(ROUNDS):
         for case, times in zip(cases, samples, strict=True):
-            before = sum(map(cpu_seconds, pids))
+            before = cpu_seconds(pids)
             case()
-            times.append((sum(map(cpu_seconds, pids)) - before) * scale)
+            times.append((cpu_seconds(pids) - before) * scale)
     base, *variants = (statistics.median(times) for times in samples)
     print(
         f"{title}: {base:.2f}",
@@ -121,18 +102,16 @@ def measure(pids: list[int], root: Any, user: Any, tls: Any) -> None:
 
 
 def measure_compression(program: str) -> None:
-    with cluster(program) as server:
-        s3 = client(f"http://{server['s3']}", ROOT)
+    with enfilade(program) as server:
+        s3 = server.client()
         for bucket in ("plain", "compressed"):
             s3.create_bucket(Bucket=bucket)
-        command = [program, "bucket", "set", "compressed", "--compression", "zstd"]
-        admin = ["--admin", f"http://{server['admin']}"]
-        subprocess.run([*command, *admin], check=True, stdout=subprocess.DEVNULL)
+        server.command("bucket", "set", "compressed", "--compression", "zstd")
         s3.list_buckets()  # Makes the gateway load the setting.
         for kib, count in ((4, 2000), (64, 600), (1024, 150), (65536, 4)):
             body = os.urandom(kib << 10)
             compare(
-                [server["pid"]],
+                [server.pid],
                 f"{kib} KiB PUT without and with compression, in CPU milliseconds",
                 1e3 / count,
                 partial(repeat, s3, "plain", "random", count, body),
@@ -140,71 +119,19 @@ def measure_compression(program: str) -> None:
             )
 
 
-@contextmanager
-def cluster(program: str, *flags: str) -> Iterator[dict[str, Any]]:
-    """Runs a cluster, and yields the content of its run.json."""
-    with tempfile.TemporaryDirectory() as folder, Path(folder, "log").open("w") as log:
-        up = [program, "up", "--s3", "127.0.0.1:0", "--admin", "127.0.0.1:0", *flags]
-        server = subprocess.Popen(up, cwd=folder, stdout=log, stderr=log)
-        try:
-            while "is ready" not in (text := Path(log.name).read_text()):
-                if server.poll() is not None:
-                    sys.exit(f"the cluster failed to start:\n{text}")
-                time.sleep(0.1)
-            yield json.loads(Path(folder, "data/run.json").read_text())
-        finally:
-            server.kill()
-            server.wait()
-
-
 def main() -> None:
     if len(sys.argv) < 2 or sys.argv[2:] not in ([], ["--compression"]):
         sys.exit(__doc__)
-    program = os.path.abspath(sys.argv[1])
-    os.environ.update(
-        ENFILADE_ROOT_USER=ROOT,
-        ENFILADE_ROOT_PASSWORD=SECRET,
-        AWS_EC2_METADATA_DISABLED="true",
-    )
+    program = sys.argv[1]
     if sys.argv[2:]:
         measure_compression(program)
         return
-    with tempfile.TemporaryDirectory() as folder:
-        certificate, key = f"{folder}/s3.crt", f"{folder}/s3.key"
-        openssl = [
-            "openssl",
-            "req",
-            "-x509",
-            "-newkey",
-            "rsa:2048",
-            "-nodes",
-            "-subj",
-            "/CN=bench",
-        ]
-        openssl += [
-            "-addext",
-            "subjectAltName=IP:127.0.0.1",
-            "-keyout",
-            key,
-            "-out",
-            certificate,
-        ]
-        subprocess.run(openssl, check=True, capture_output=True)
-        with (
-            cluster(program) as plain,
-            cluster(program, "--tls-cert", certificate, "--tls-key", key) as secure,
-        ):
-            admin = ["--admin", f"http://{plain['admin']}"]
-            for command in (
-                ["user", "add", USER, "--access-key", USER, "--secret-key", SECRET],
-                ["policy", "attach", "readonly", "--user", USER],
-            ):
-                subprocess.run([program, *command, *admin], check=True, stdout=subprocess.DEVNULL)
-            os.environ["SSL_CERT_FILE"] = certificate
-            root, user = (client(f"http://{plain['s3']}", name) for name in (ROOT, USER))
-            tls = client(f"https://{secure['s3']}", ROOT, certificate)
-            measure([plain["pid"], secure["pid"]], root, user, tls)
+    with enfilade(program) as plain, enfilade(program, tls=True) as secure:
+        plain.command("user", "add", USER, "--access-key", USER, "--secret-key", SECRET)
+        plain.command("policy", "attach", "readonly", "--user", USER)
+        os.environ["SSL_CERT_FILE"] = str(secure.certificate)
+        measure([plain.pid, secure.pid], plain.client(), plain.client(USER), secure.client())
 
 
 if __name__ == "__main__":
-    main()
+    run_script(main)

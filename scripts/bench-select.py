@@ -9,36 +9,20 @@ The flags, such as --processes, go to `enfilade up`. Both servers must return th
 
 import gzip
 import json
-import os
 import random
-import socket
 import statistics
-import subprocess
 import sys
-import tempfile
 import time
-from collections.abc import Iterator
-from contextlib import contextmanager
-from pathlib import Path
 from typing import Any
 
-import boto3
-from botocore.config import Config
-from botocore.exceptions import BotoCoreError, ClientError
+from benchmark.processes import run_script
+from benchmark.servers import (
+    ROOT,
+    enfilade,
+    minio,
+)
 
-ROOT, SECRET, BUCKET = "benchroot", "benchpassword", "bench"
-ROUNDS, ROWS, START_TIMEOUT_S = 3, 1_000_000, 120
-ENVIRONMENT = {
-    "ENFILADE_ROOT_USER": ROOT,
-    "ENFILADE_ROOT_PASSWORD": SECRET,
-    "ENFILADE_LOG": "error",
-    "MINIO_ROOT_USER": ROOT,
-    "MINIO_ROOT_PASSWORD": SECRET,
-    "MINIO_STORAGE_CLASS_STANDARD": "EC:2",
-    "MINIO_CI_CD": "1",
-    "MINIO_UPDATE": "off",
-    "MINIO_BROWSER": "off",
-}
+BUCKET, ROUNDS, ROWS = "bench", 3, 1_000_000
 CSV = {"CSV": {"FileHeaderInfo": "USE"}}
 INPUTS: dict[str, dict[str, Any]] = {
     "csv": CSV,
@@ -69,39 +53,6 @@ def generate() -> dict[str, bytes]:
     return {"csv": text, "csv.gz": gzip.compress(text, 1), "jsonl": documents}
 
 
-def free_address() -> str:
-    with socket.create_server(("127.0.0.1", 0)) as listener:
-        return f"127.0.0.1:{listener.getsockname()[1]}"
-
-
-@contextmanager
-def serve(command: list[str], address: str, home: str) -> Iterator[Any]:
-    """Runs a server, and yields a client once it has created the bucket."""
-    environment = ENVIRONMENT | {"HOME": home, "PATH": os.environ["PATH"]}
-    with subprocess.Popen(command, env=environment, stdout=subprocess.DEVNULL) as process:
-        try:
-            client = boto3.client(
-                "s3",
-                "us-east-1",
-                endpoint_url=f"http://{address}",
-                aws_access_key_id=ROOT,
-                aws_secret_access_key=SECRET,
-                config=Config(request_checksum_calculation="when_required"),
-            )
-            deadline = time.monotonic() + START_TIMEOUT_S
-            while True:
-                try:
-                    client.create_bucket(Bucket=BUCKET)
-                    break
-                except (BotoCoreError, ClientError) as error:
-                    if process.poll() is not None or time.monotonic() > deadline:
-                        sys.exit(f"{command[0]} did not start: {error}")
-                    time.sleep(0.5)
-            yield client
-        finally:
-            process.terminate()
-
-
 def select(client: Any, key: str, expression: str) -> tuple[float, bytes]:
     """Returns the duration of a query in seconds, and its rows."""
     began = time.monotonic()
@@ -123,6 +74,7 @@ def select(client: Any, key: str, expression: str) -> tuple[float, bytes]:
 def compare(clients: list[Any]) -> None:
     objects = generate()
     for client in clients:
+        client.create_bucket(Bucket=BUCKET)
         for key, body in objects.items():
             client.put_object(Bucket=BUCKET, Key=key, Body=body)
     for key, expression in CASES:
@@ -141,15 +93,13 @@ def compare(clients: list[Any]) -> None:
 def main() -> None:
     if len(sys.argv) < 3:
         sys.exit(__doc__)
-    os.environ["AWS_EC2_METADATA_DISABLED"] = "true"
-    ours, theirs = free_address(), free_address()
-    with tempfile.TemporaryDirectory() as folder:
-        enfilade = [sys.argv[1], "up", "--data", str(Path(folder, "enfilade")), "--drives", "1"]
-        enfilade += ["--s3", ours, "--admin", "127.0.0.1:0", *sys.argv[3:]]
-        minio = [sys.argv[2], "server", "--quiet", "--address", theirs, f"{folder}/minio/{{1...6}}"]
-        with serve(enfilade, ours, folder) as first, serve(minio, theirs, folder) as second:
-            compare([first, second])
+    with (
+        enfilade(sys.argv[1], "--drives", "1", *sys.argv[3:]) as ours,
+        minio(sys.argv[2], drives=6, parity=2) as theirs,
+    ):
+        config = {"request_checksum_calculation": "when_required"}
+        compare([ours.client(ROOT, **config), theirs.client(ROOT, **config)])
 
 
 if __name__ == "__main__":
-    main()
+    run_script(main)

@@ -11,80 +11,36 @@ same two clusters. `scan` fills one bucket up to each count, and scans it after 
 import http.client
 import json
 import os
+import signal
 import statistics
 import subprocess
 import sys
-import tempfile
 import time
-from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
-from dataclasses import dataclass
-from pathlib import Path
-from typing import Any
 
-import boto3
+from benchmark.processes import peak_mib, run_script
+from benchmark.servers import (
+    ROOT,
+    SECRET,
+    Enfilade,
+    enfilade,
+)
 
-ROOT, SECRET = "benchroot", "benchpassword"
 ROUNDS, WRITERS = 3, 32
 CASES = ((64 << 20, 8), (1 << 20, 256))
-ENVIRONMENT = os.environ | {
-    "ENFILADE_ROOT_USER": ROOT,
-    "ENFILADE_ROOT_PASSWORD": SECRET,
-    "ENFILADE_TIER_ACCESS_KEY": ROOT,
-    "ENFILADE_TIER_SECRET_KEY": SECRET,
-    "AWS_EC2_METADATA_DISABLED": "true",
-}
 
 
-@dataclass
-class Cluster:
-    pid: int
-    s3: str
-    admin: str
-
-    def client(self) -> Any:
-        keys = {"aws_access_key_id": ROOT, "aws_secret_access_key": SECRET}
-        return boto3.client("s3", "us-east-1", endpoint_url=f"http://{self.s3}", **keys)
-
-    def run(self, *arguments: str) -> Any:
-        command = [sys.argv[1], *arguments, "--json", "--admin", f"http://{self.admin}"]
-        return json.loads(subprocess.check_output(command, env=ENVIRONMENT))
-
-    def rclone_path(self, path: str) -> str:
-        keys = f"access_key_id={ROOT},secret_access_key={SECRET}"
-        return f":s3,provider=Other,{keys},endpoint='http://{self.s3}':{path}"
-
-    def cpu_seconds(self) -> float:
-        fields = Path(f"/proc/{self.pid}/stat").read_text().rpartition(")")[2].split()
-        return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
-
-    def peak_mib(self) -> int:
-        status = Path(f"/proc/{self.pid}/status").read_text()
-        return int(status.partition("VmHWM:")[2].split()[0]) >> 10
+def rclone_path(cluster: Enfilade, path: str) -> str:
+    keys = f"access_key_id={ROOT},secret_access_key={SECRET}"
+    return f":s3,provider=Other,{keys},endpoint='{cluster.endpoint}':{path}"
 
 
-@contextmanager
-def start(folder: Path) -> Iterator[Cluster]:
-    ports = ["--s3", "127.0.0.1:0", "--admin", "127.0.0.1:0"]
-    command = [sys.argv[1], "up", "--data", str(folder), *ports]
-    quiet = ENVIRONMENT | {"ENFILADE_LOG": "error"}
-    with subprocess.Popen(command, env=quiet, stdout=subprocess.PIPE, text=True) as process:
-        try:
-            if not any("ready" in line for line in process.stdout or ()):
-                sys.exit("the cluster did not start")
-            run = json.loads((folder / "run.json").read_text())
-            yield Cluster(process.pid, run["s3"], run["admin"])
-        finally:
-            process.terminate()
-
-
-def migrate(folder: Path, rclone: str) -> None:
-    with start(folder / "source") as source, start(folder / "target") as target:
+def migrate(program: str, rclone: str) -> None:
+    with enfilade(program) as source, enfilade(program) as target:
         s3 = source.client()
         for bucket in ("tier", "copy"):
             target.client().create_bucket(Bucket=bucket)
-        source.run("tier", "add", "COLD", "s3://tier", "--endpoint", f"http://{target.s3}")
+        source.admin("tier", "add", "COLD", "s3://tier", "--endpoint", target.endpoint)
         for size, count in CASES:
             rates: list[tuple[float, float]] = []
             for turn in range(ROUNDS):
@@ -92,11 +48,11 @@ def migrate(folder: Path, rclone: str) -> None:
                 s3.create_bucket(Bucket=bucket)
                 for number in range(count):
                     s3.put_object(Bucket=bucket, Key=str(number), Body=body)
-                paths = [source.rclone_path(bucket), target.rclone_path(f"copy/{bucket}")]
+                paths = [rclone_path(source, bucket), rclone_path(target, f"copy/{bucket}")]
                 began = time.monotonic()
                 subprocess.run([rclone, "copy", "--config=", *paths], env={}, check=True)
                 copied = time.monotonic()
-                source.run("tier", "migrate", bucket, "--wait")
+                source.admin("tier", "migrate", bucket, "--wait")
                 mib = size * count >> 20
                 rates.append((mib / (copied - began), mib / (time.monotonic() - copied)))
             theirs, ours = (statistics.median(column) for column in zip(*rates, strict=True))
@@ -116,45 +72,45 @@ def fill(address: str, numbers: range) -> None:
             sys.exit(f"PUT failed with {response.status}")
 
 
-def scanned(cluster: Cluster) -> int:
-    jobs = cluster.run("job", "list")
+def scanned(cluster: Enfilade) -> int:
+    jobs = cluster.admin("job", "list")
     return sum(job["scanned"] for job in jobs if job["kind"] == "lifecycle")
 
 
-def scan(folder: Path, counts: list[int]) -> None:
+def scan(cluster: Enfilade, counts: list[int]) -> None:
     allow = {"Effect": "Allow", "Principal": "*", "Action": "s3:PutObject"}
     policy = {"Version": "2012-10-17", "Statement": allow | {"Resource": "arn:aws:s3:::scan/*"}}
     rule = {"Status": "Enabled", "Filter": {"Prefix": "logs/"}, "Expiration": {"Days": 30}}
     for present, count in zip([0, *counts], counts, strict=False):
-        with start(folder) as cluster, ThreadPoolExecutor(WRITERS) as pool:
-            if not present:
-                cluster.client().create_bucket(Bucket="scan")
-                cluster.client().put_bucket_policy(Bucket="scan", Policy=json.dumps(policy))
+        if not present:
+            cluster.client().create_bucket(Bucket="scan")
+            cluster.client().put_bucket_policy(Bucket="scan", Policy=json.dumps(policy))
+        with ThreadPoolExecutor(WRITERS) as pool:
             shares = [range(present + first, count, WRITERS) for first in range(WRITERS)]
-            list(pool.map(fill, [cluster.s3] * WRITERS, shares))
-        with start(folder) as cluster:
-            s3, before, idle = cluster.client(), cluster.cpu_seconds(), cluster.peak_mib()
-            s3.put_bucket_lifecycle_configuration(
-                Bucket="scan", LifecycleConfiguration={"Rules": [rule]}
-            )
-            while scanned(cluster) < count:
-                time.sleep(0.5)
-            rate = count / (cluster.cpu_seconds() - before)
-            print(f"{count} objects: {rate:.0f} records per CPU second;", end=" ")
-            print(f"peak memory {idle} MiB before, {cluster.peak_mib()} MiB after", flush=True)
-            s3.delete_bucket_lifecycle(Bucket="scan")
+            list(pool.map(fill, [cluster.address] * WRITERS, shares))
+        cluster.stop(signal.SIGTERM)
+        cluster.up()
+        s3, before, idle = cluster.client(), cluster.cpu_seconds(), peak_mib(cluster.pid)
+        rules = {"Rules": [rule]}
+        s3.put_bucket_lifecycle_configuration(Bucket="scan", LifecycleConfiguration=rules)
+        while scanned(cluster) < count:
+            time.sleep(0.5)
+        rate, after = count / (cluster.cpu_seconds() - before), peak_mib(cluster.pid)
+        print(f"{count} objects: {rate:.0f} records per CPU second;", end=" ")
+        print(f"peak memory {idle:.0f} MiB before, {after:.0f} MiB after", flush=True)
+        s3.delete_bucket_lifecycle(Bucket="scan")
 
 
 def main() -> None:
-    with tempfile.TemporaryDirectory() as folder:
-        match sys.argv[2:]:
-            case ["migrate", rclone]:
-                migrate(Path(folder), rclone)
-            case ["scan", *counts] if counts:
-                scan(Path(folder), [int(count) for count in counts])
-            case _:
-                sys.exit(__doc__)
+    match sys.argv[1:]:
+        case [program, "migrate", rclone]:
+            migrate(program, rclone)
+        case [program, "scan", *counts] if counts:
+            with enfilade(program) as cluster:
+                scan(cluster, [int(count) for count in counts])
+        case _:
+            sys.exit(__doc__)
 
 
 if __name__ == "__main__":
-    main()
+    run_script(main)
