@@ -61,8 +61,8 @@ def run_layout(args: argparse.Namespace, layout: Layout, runs: list[Run], result
         for cluster, run in zip(clusters, runs, strict=True):
             try:
                 cluster.prepare(args.generator)
-                if run["setup"] == "enfilade-tls" and isinstance(cluster, EnfiladeSetup):
-                    results["suites"] = cluster.cipher_suites()
+                if cluster.tls and isinstance(cluster, EnfiladeSetup):
+                    results["suites"][server_of(run["setup"])] = cluster.cipher_suites()
                 ready.append((cluster, run, cluster.pids()))
             except Failure as failure:
                 fail(run, f"the start at {layout.profile}", failure)
@@ -111,6 +111,7 @@ def measure(args: argparse.Namespace) -> Results:
         "cores": len(os.sched_getaffinity(0)),
         **{name: getattr(args, name) for name in ("rounds", "seconds", "setups", "cases")},
         "costs": [],
+        "suites": {},
         "runs": [],
     }
     for turn in range(1, args.rounds + 1):

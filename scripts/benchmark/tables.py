@@ -87,7 +87,10 @@ def median_costs(results: Results) -> floor.Costs:
 
 
 def floors(results: Results, transport: str) -> Iterator[str]:
-    costs, suites = median_costs(results), results.get("suites") if transport else None
+    costs, suites = (
+        median_costs(results),
+        results.get("suites", {}).get("enfilade") if transport else None,
+    )
     if not costs or (transport and not suites):
         return
     rows = [["Request", *floor.PARTS, "Floor", "Enfilade", "Ratio"]]
@@ -105,7 +108,7 @@ def floors(results: Results, transport: str) -> Iterator[str]:
 def floor_method(results: Results) -> Iterator[str]:
     if not (costs := median_costs(results)):
         return
-    suites = results.get("suites")
+    suites = results.get("suites", {}).get("enfilade")
     large = [CASES[name] for name in results["cases"] if CASES[name].is_large]
     used = {name for case in large for _, name, _ in floor.passes(case, costs, suites)}
     yield f"\n### The floor\n\n{floor.FORMULA}"
