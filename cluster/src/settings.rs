@@ -208,7 +208,7 @@ impl Default for KeeperSettings {
             splits: Duration::from_secs(30),
             // About 34 million objects: partitions are few and large.
             split_size: 16 << 30,
-            // A quarter of the throughput of a three-replica group (docs/reference/performance.md).
+            // A quarter of a three-replica group's throughput (docs/internals/measurements.md).
             split_load: 5_000,
         }
     }
