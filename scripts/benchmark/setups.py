@@ -10,7 +10,7 @@ from .load import run_load
 from .processes import Failure
 from .servers import Enfilade, Minio, Servers, http_get
 
-# Longer than an election, and than either server takes to notice a closed port.
+# The case measures a lasting outage, not the moment of the failure.
 OUTAGE_SECONDS = 5
 
 
@@ -76,6 +76,13 @@ class EnfiladeSetup(Enfilade, Setup):
 
         chosen = min((one["id"] for one in self.run_file["enclosures"]), key=distance)
         self.command("enclosure", "stop", str(chosen), "--kill")
+
+        # If the enclosure led the root group, this also waits for the election.
+        def is_missed() -> bool:
+            states = {one["id"]: one["state"] for one in self.admin("status")["enclosures"]}
+            return bool(states[chosen] != "up")
+
+        self.wait_until("notice the outage", is_missed)
 
     def cipher_suites(self) -> dict[str, str]:
         """The suites that the gateway and a node choose when a client offers all."""
