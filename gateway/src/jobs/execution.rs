@@ -111,7 +111,8 @@ async fn acquire(
     let row = status.task(claim.id).filter(|row| row.fence == fence);
     let row = row.ok_or(JobError::Interrupted)?;
     let (cursor, mut state) = (row.cursor.clone(), TaskState::of(row));
-    (state.ceiling, state.promised) = (0, 0);
+    state.forfeit_ceiling();
+    state.promised = 0;
     let known_rules = previous.as_ref().unwrap_or(&state).rules;
     if let Some(TaskState { progress, .. }) = previous {
         state.progress = progress.of_next_pass();

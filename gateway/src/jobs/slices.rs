@@ -121,12 +121,19 @@ impl TaskContext {
             let row = JobId(self.job.id.0 | number << SHIFT);
             let old = status.task(row).map(TaskState::of).unwrap_or_default();
             let fence = status.task(row).map_or(0, |task| task.fence);
-            let progress = match old.began_ms == own.state.began_ms {
-                true => old.progress,
-                false => old.progress.of_next_pass(),
+            // A row that is used again keeps its counters and its charges.
+            let kept = match !self.job.is_standing() || old.began_ms == own.state.began_ms {
+                true => old,
+                false => TaskState {
+                    progress: old.progress.of_next_pass(),
+                    ..TaskState::default()
+                },
             };
             let state = TaskState {
-                progress,
+                progress: kept.progress,
+                estimate: kept.estimate,
+                spent: kept.spent,
+                forfeited: kept.forfeited,
                 checkpoint: own.state.checkpoint.clone(),
                 began_ms: own.state.began_ms,
                 rules: own.state.rules,

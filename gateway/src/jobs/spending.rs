@@ -3,6 +3,7 @@
 //! The tasks of a job run on several gateways. Each stores a *ceiling* up to which it may spend,
 //! and only then reads those of the others, so two tasks never count on the same money. Within a
 //! task, each step holds its expected cost until the traffic that it caused has been counted.
+//! A holder that loses its lease cannot store its last traffic, so its ceiling counts as used.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -18,7 +19,8 @@ use super::task::Lease;
 use super::{Charge, JobError, Shape, TaskContext, catalog};
 use crate::store::remotes::{Remote, Tally};
 
-/// A task raises its ceiling by this fraction of the money that is left, or by what it needs.
+/// A task raises its ceiling beyond its need by this fraction of that need, or of the money that is
+/// left if that is less. A lost lease forfeits the excess.
 const GRANT_DIVISOR: u128 = 64;
 
 /// The most subjects whose shares are remembered.
@@ -172,7 +174,11 @@ impl TaskContext {
         if known.0 != revision {
             let micros = catalog::budget(&documents, self.id());
             *known = (revision, micros.map(|it| u128::from(it) * MONEY_PARTS));
-            self.position.lock().state.ceiling = 0;
+            // The steps that are under way stay covered.
+            let under_way = *self.spending.held.borrow();
+            self.book_traffic();
+            let state = &mut self.position.lock().state;
+            state.ceiling = state.ceiling.min(state.used() + under_way);
         }
         if let Some(budget) = known.1 {
             let cause = if estimate.lacks_prices {
@@ -204,7 +210,7 @@ impl TaskContext {
             let (spent, ceiling, owed) = {
                 let state = &self.position.lock().state;
                 let owed = if is_restore { state.owed } else { 0 };
-                (state.spent.committed(), state.ceiling, owed)
+                (state.used(), state.ceiling, owed)
             };
             let needed = spent + under_way + owed + money;
             let is_short = owed > 0 && self.is_short_of_money();
@@ -231,10 +237,8 @@ impl TaskContext {
             return Ok(false);
         };
         let set = |ceiling| std::mem::replace(&mut self.position.lock().state.ceiling, ceiling);
-        let (wanted, before) = (
-            needed + left / GRANT_DIVISOR,
-            set(needed + left / GRANT_DIVISOR),
-        );
+        let wanted = needed + left.min(needed) / GRANT_DIVISOR;
+        let before = set(wanted);
         let confirmed = async {
             self.persist(Lease::Renew, None).await?;
             match self.claims_of_others().await? + wanted <= budget {
@@ -248,7 +252,7 @@ impl TaskContext {
     }
 
     async fn claims_of_others(&self) -> Result<u128, JobError> {
-        let claim = |state: &TaskState| (state.spent.committed() + state.owed).max(state.ceiling);
+        let claim = |state: &TaskState| (state.used() + state.owed).max(state.ceiling);
         Ok(self.states_of_others().await?.iter().map(claim).sum())
     }
 

@@ -190,6 +190,9 @@ pub(super) struct TaskState {
     /// The part of the job's budget up to which it may spend.
     #[serde(skip_serializing_if = "is_default")]
     pub(super) ceiling: u128,
+    /// The money that holders who lost their lease may have spent without recording it.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) forfeited: u128,
     /// The cost of downloading the versions that are being restored.
     #[serde(skip_serializing_if = "is_default")]
     pub(super) owed: u128,
@@ -226,6 +229,17 @@ impl TaskState {
                 return json.into();
             }
         }
+    }
+
+    /// The part of the job's budget that is gone.
+    pub(super) const fn used(&self) -> u128 {
+        self.spent.committed().saturating_add(self.forfeited)
+    }
+
+    /// Counts the ceiling of a holder that did not give it up as used, apart from what is owed.
+    pub(super) const fn forfeit_ceiling(&mut self) {
+        self.forfeited += self.ceiling.saturating_sub(self.used() + self.owed);
+        self.ceiling = 0;
     }
 
     /// Records progress, which ends the backoff.

@@ -1,5 +1,6 @@
 //! The job mechanism: leases, cursors, splits, retries and operators' controls.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -18,6 +19,8 @@ use enfilade_gateway::jobs::{self, Control, JobError, JobSpec, JobState, MoveAct
 use enfilade_gateway::remotes::{self, Remote};
 use enfilade_placement::{BucketId, PartitionId};
 use tempfile::TempDir;
+use tokio::sync::Barrier;
+use tokio::time::timeout;
 
 use crate::support::client::call;
 use crate::support::cluster::Cluster;
@@ -48,6 +51,24 @@ pub(crate) async fn split(cluster: &Cluster, bucket: &str, key: &str) {
         at: RowPrefix::of_keys_from(bucket_id(cluster, bucket), key),
     };
     cluster.apply(split).await;
+}
+
+/// Starts a job, and splits the first partition while the job's first write is in flight.
+pub(crate) async fn split_during_write(
+    cluster: &Cluster,
+    (bucket, key): (&str, &str),
+    start: impl Future<Output = JobId>,
+) -> JobId {
+    let barrier = Arc::new(Barrier::new(2));
+    cluster.metadata.next([Turn::Held(Arc::clone(&barrier))]);
+    let job = start.await;
+    cluster.run_jobs();
+    let arrival = timeout(Duration::from_secs(60), barrier.wait()).await;
+    arrival.expect("the job writes");
+    split(cluster, bucket, key).await;
+    // A task that has noticed the end of its lease has dropped the write.
+    timeout(Duration::from_secs(1), barrier.wait()).await.ok();
+    job
 }
 
 /// A cluster with a tier and the keys `00` to `19`, and a job for them that no gateway runs yet.

@@ -3,6 +3,7 @@
 mod archives;
 mod audit;
 mod bills;
+mod budgets;
 mod cloud;
 mod faults;
 pub(crate) mod fixture;
