@@ -13,6 +13,7 @@ use enfilade_gateway::remotes;
 use enfilade_placement::BucketId;
 
 use super::{SOURCE, Sites};
+use crate::jobs::{split, split_during_write};
 use crate::lifecycle;
 use crate::support::client::{Client, call};
 
@@ -199,7 +200,54 @@ async fn a_dry_run_counts_every_key_that_it_cannot_keep_by_its_cause() {
             job.notes[0].starts_with(verb) && job.notes[0].contains("403"),
             "{job:?}"
         );
-        assert!(has("a/0: ") && has("logs name every key"), "{job:?}");
+        assert!(has("a/1: ") && has("logs name every key"), "{job:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn deletions_follow_in_every_partition_with_splits_between_and_during_passes() {
+    let sites = Sites::start("s3://old", true).await;
+    let mut versions = Vec::new();
+    for key in "abcdefghijkl".chars().map(String::from) {
+        versions.push([sites.write(&key, "1").await, sites.write(&key, "2").await]);
+    }
+    sites.follow(PLAIN).await;
+    // The partition from `j` loses its first key and its last; that from `h` loses all.
+    split(&sites.here, "new", "j").await;
+    split(&sites.here, "new", "h").await;
+    for (key, index) in [("h", 7), ("i", 8), ("j", 9), ("l", 11)] {
+        for version in &versions[index] {
+            sites.erase(key, version).await;
+        }
+    }
+    sites.erase("g", &versions[6][0]).await;
+    sites.write("k", "3").await;
+    let job = sites.follow(PLAIN).await;
+    assert_eq!((job.objects, &*job.notes[0]), (1, "deletions: 9"));
+
+    sites.erase("a", &versions[0][1]).await;
+    sites.erase("d", &versions[3][0]).await;
+    sites.erase("k", &versions[10][1]).await;
+    sites.old.delete("/old/c").await.expect(204);
+    for key in ["b", "e", "i"] {
+        sites.write(key, "3").await;
+    }
+    let start = async { sites.start_pass(PLAIN).await.unwrap() };
+    let id = split_during_write(&sites.here, ("new", "d"), start).await;
+    let job = sites.ended(id).await;
+    assert_eq!((job.state, job.failed), (JobState::Done, 0), "{job:?}");
+    assert_eq!(sites.here.gateway.view().root().partitions.len(), 4);
+    assert_eq!(
+        history(&sites.new, "/new").await,
+        history(&sites.old, "/old").await
+    );
+
+    sites.await_copy().await;
+    assert_eq!(sites.follow(PLAIN).await.objects, 0);
+    sites.cut_over(CutOver::Settled).await.unwrap();
+    sites.allow_reads_except("*").await;
+    for (key, text) in [("a", "1"), ("b", "3"), ("d", "2"), ("i", "3"), ("k", "3")] {
+        assert_eq!(sites.new.get(&format!("/new/{key}")).await.text(), text);
     }
 }
 
