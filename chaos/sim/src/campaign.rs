@@ -27,7 +27,7 @@ const ALLOCATOR: &str = "glibc.malloc.tcache_count=4096:glibc.malloc.mmap_thresh
 
 /// The injected bugs, each with the items that a seed needs to reach it, and words of the failure
 /// that shows it.
-const BUGS: [(Bug, &[Item], &str); 20] = [
+const BUGS: [(Bug, &[Item], &str); 21] = [
     (
         Bug::AppendBeforeSync,
         &[Item::HungDrive],
@@ -95,6 +95,11 @@ const BUGS: [(Bug, &[Item], &str); 20] = [
         Bug::SharedAcknowledgement,
         &[Item::ShortPages, Item::CorruptLinks],
         "fragments available",
+    ),
+    (
+        Bug::UnsettledCutOver,
+        &[Item::LiveImport],
+        "unsettled import",
     ),
 ];
 

@@ -45,12 +45,14 @@ items! {
     TierRules 25 [TierMoves],
     TierChecksums 15 [TierMoves],
     Import 15 [],
+    LiveImport 10 [],
     Replication 15 [Versions],
     Quotas 25 [],
     SmallDrives 25 [],
     ShortPages 50 [],
     WideProfile 10 [],
     Users 30 [],
+    KeyLimits 50 [],
     Tls 25 [],
     // Actions.
     Grow 25 [],
@@ -66,6 +68,7 @@ items! {
     Archive 6 [TierMoves],
     Repack 6 [TierMoves],
     ResumeTransfer 4 [TierMoves],
+    Budget 8 [],
     Failover 6 [Replication],
     BackUp 15 [],
     Restore 12 [BackUp],
@@ -131,7 +134,12 @@ pub(crate) const BY_CHANCE: &[Item] = &[
 ];
 
 /// The drills of transfers, which run neither on small drives nor in an upgraded cluster.
-pub(crate) const TRANSFERS: [Item; 3] = [Item::Archive, Item::Repack, Item::ResumeTransfer];
+pub(crate) const TRANSFERS: [Item; 4] = [
+    Item::Archive,
+    Item::Repack,
+    Item::ResumeTransfer,
+    Item::Budget,
+];
 
 /// A number below 100 that depends only on the seed and the name of a choice.
 ///
@@ -177,7 +185,14 @@ impl Plan {
             }
         }
         if items.contains(&Item::RaiseLevel) || items.contains(&Item::SmallDrives) {
-            items.retain(|item| !TRANSFERS.contains(item));
+            items.retain(|item| !TRANSFERS.contains(item) && *item != Item::LiveImport);
+        }
+        // The drills share a tier, and that of a budget counts downloads without restores.
+        if items.contains(&Item::Archive) {
+            items.remove(&Item::Budget);
+        }
+        if items.contains(&Item::RaiseLevel) || !items.contains(&Item::Users) {
+            items.remove(&Item::KeyLimits);
         }
         // A rollback and a conversion need room for their copies.
         if items.contains(&Item::SmallDrives) {

@@ -42,6 +42,7 @@ seeds! {
     a_seed_with_a_second_loss_and_old_metadata_passes: run(271288),
     a_seed_with_a_disaster_and_a_rollback_passes: run(212429),
     a_seed_whose_drive_returns_with_a_volume_that_a_restore_lost_passes: run(40014),
+    a_seed_with_a_live_import_and_a_budget_passes: run(3286),
 }
 
 #[test]

@@ -45,6 +45,8 @@ pub enum Bug {
     ForgottenReport,
     /// The acknowledgement of a run also counts for the earlier runs of its body.
     SharedAcknowledgement,
+    /// A live import is cut over although its last pass left data at the source.
+    UnsettledCutOver,
 }
 
 #[cfg(any(test, feature = "test-util"))]

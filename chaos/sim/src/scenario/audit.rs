@@ -52,6 +52,7 @@ impl Scenario {
         };
         self.until_by(SLOW, "listings, counters and tiers agree", check)
             .await?;
+        self.within(10, async || self.check_import().await).await?;
         self.within(10, async || self.read_all(gateway).await).await
     }
 

@@ -2,11 +2,14 @@
 
 mod attributes;
 mod audit;
+mod budget;
 mod disaster;
 mod drills;
 mod endure;
 mod faults;
 mod fragments;
+mod key_limits;
+mod live_import;
 mod model;
 mod nas;
 mod old_metadata;
@@ -24,7 +27,7 @@ use std::cell::{Cell, RefCell, RefMut};
 use std::fmt::Display;
 use std::ops::Range;
 use std::rc::Rc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use anyhow::{Context as _, Result, ensure};
 use chaos_check::history::History;
@@ -32,12 +35,13 @@ use chaos_check::tier::Tier;
 use enfilade_core::env::Env;
 use enfilade_core::testing::simulation::IS_HASTY;
 use enfilade_host::credentials::Token;
-use futures::future::try_join3;
+use futures::future::try_join5;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
 use tokio::time::{Instant, sleep};
 
+use self::live_import::LiveImport;
 pub(crate) use self::model::EXPIRY;
 use self::model::Model;
 use self::operator::Agenda;
@@ -101,6 +105,9 @@ pub(crate) struct Scenario {
     tiers: Vec<Tier>,
     model: RefCell<Model>,
     agenda: RefCell<Agenda>,
+    import: RefCell<LiveImport>,
+    /// The expiry of the key with limits.
+    key_expiry: Cell<Option<SystemTime>>,
     /// Whether clients and faults are at work.
     is_disturbed: Cell<bool>,
     /// Whether clients work beside a drill.
@@ -119,6 +126,8 @@ impl Scenario {
             tiers: setup::start_tiers(&plan).await?,
             model: RefCell::default(),
             agenda: RefCell::new(Agenda::of(&plan)),
+            import: RefCell::default(),
+            key_expiry: Cell::new(None),
             is_disturbed: Cell::new(false),
             has_traffic: Cell::new(false),
             plan,
@@ -127,6 +136,7 @@ impl Scenario {
         let rounds = match scenario.plan.is_long {
             true => 6,
             false if scenario.plan.has(Item::SmallDrives) => 2,
+            false if scenario.plan.has(Item::LiveImport) => 2,
             false => scenario.pick(&[1, 1, 2]),
         };
         for _ in 0..rounds {
@@ -141,7 +151,8 @@ impl Scenario {
         self.is_disturbed.set(true);
         let end = Instant::now() + self.between(10 * SECOND..20 * SECOND);
         let clients = self.work_all(&GATEWAYS, end);
-        try_join3(clients, self.operate(end), self.disturb(end)).await?;
+        let (import, key) = (self.follow_source(end), self.use_limited_key(end));
+        try_join5(clients, self.operate(end), self.disturb(end), import, key).await?;
         IS_HASTY.set(false);
         self.is_disturbed.set(false);
         let idle = match self.plan.is_long {
@@ -159,6 +170,7 @@ impl Scenario {
             self.world.calm().await;
         }
         self.settle().await?;
+        self.finish_import().await?;
         self.check_widened().await?;
         self.check_fragments().await?;
         self.lose_second_drive().await?;
@@ -168,6 +180,7 @@ impl Scenario {
         self.drill().await?;
         self.check_quota().await?;
         self.replace_old_version().await?;
+        self.outlive_limited_key().await?;
         self.audit(Host::GATEWAY).await?;
         self.check_replicas().await?;
         self.fail_over().await?;

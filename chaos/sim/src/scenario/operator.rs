@@ -81,7 +81,7 @@ pub(super) fn hosts_in(list: &Value) -> Vec<Host> {
 }
 
 /// Requires that a job has ended, and returns its report.
-async fn has_ended(admin: Admin, job: &Value) -> Result<Value> {
+pub(super) async fn has_ended(admin: Admin, job: &Value) -> Result<Value> {
     let job = admin
         .get(format_args!(
             "jobs/{}",
@@ -98,6 +98,34 @@ pub(super) fn has_succeeded(job: &Value) -> Result<()> {
         "a job failed: {job}"
     );
     Ok(())
+}
+
+/// The groups, unless there are enough.
+async fn splittable(admin: Admin) -> Result<Vec<Value>> {
+    let groups = admin.list("groups").await?;
+    ensure!(groups.len() < 5, "there are enough partitions");
+    Ok(groups)
+}
+
+async fn split_among(admin: Admin, groups: &[Value], at: String) -> Result<String> {
+    let mut result = Ok(Value::Null);
+    for group in groups.iter().filter(|group| group["id"] != 0) {
+        result = admin
+            .post(
+                format_args!("groups/{}/split", group["id"]),
+                json!({"at": at}),
+            )
+            .await;
+        if result.is_ok() {
+            break;
+        }
+    }
+    result.map(|_| at)
+}
+
+/// Splits the partition that holds `BUCKET/KEY`.
+pub(super) async fn split_at(admin: Admin, at: String) -> Result<String> {
+    split_among(admin, &splittable(admin).await?, at).await
 }
 
 impl Scenario {
@@ -291,22 +319,9 @@ impl Scenario {
     }
 
     async fn split(&self, admin: Admin, bucket: &str) -> Result<String> {
-        let groups = admin.list("groups").await?;
-        ensure!(groups.len() < 5, "there are enough partitions");
+        let groups = splittable(admin).await?;
         let at = format!("{bucket}/{}", self.pick(&["a/2", "a/kept", "b/", "b/2"]));
-        let mut result = Ok(Value::Null);
-        for group in groups.iter().filter(|group| group["id"] != 0) {
-            result = admin
-                .post(
-                    format_args!("groups/{}/split", group["id"]),
-                    json!({"at": at}),
-                )
-                .await;
-            if result.is_ok() {
-                break;
-            }
-        }
-        result.map(|_| at)
+        split_among(admin, &groups, at).await
     }
 
     async fn move_replica(&self, admin: Admin) -> Result<String> {

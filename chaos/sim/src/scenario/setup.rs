@@ -145,7 +145,9 @@ impl Scenario {
         self.configure_storage().await?;
         self.configure_tiers().await?;
         self.configure_lifecycle().await?;
-        self.configure_sites().await
+        self.configure_sites().await?;
+        self.issue_limited_key().await?;
+        self.begin_import().await
     }
 
     /// Adds an enclosure to the first cluster, or its gateway.
@@ -179,7 +181,12 @@ impl Scenario {
     async fn start_second(&self) -> Result<()> {
         if self
             .plan
-            .among(&[Item::Import, Item::Replication, Item::Recover])
+            .among(&[
+                Item::Import,
+                Item::LiveImport,
+                Item::Replication,
+                Item::Recover,
+            ])
             .is_empty()
         {
             return Ok(());

@@ -1,4 +1,4 @@
-//! Drills on a tier of their own: archives, repacking, and a transfer that a power cut interrupts.
+//! Drills on a tier of their own: archives, repacking, budgets, and an interrupted transfer.
 
 use std::path::Path;
 
@@ -73,6 +73,9 @@ impl Scenario {
         }
         if self.plan.has(Item::Archive) {
             self.restore_archive(&tier).await?;
+        }
+        if self.plan.has(Item::Budget) {
+            self.keep_budget(TIER, &tier).await?;
         }
         for (key, len) in objects {
             let read = async || request("GET", path(key)).expect(Host::GATEWAY).await;

@@ -14,6 +14,7 @@ use enfilade_core::api::document::{DocumentEdit, DocumentKey, Documents};
 use enfilade_core::api::record::VersionKind;
 use enfilade_core::api::residency::RemoteId;
 use enfilade_core::api::work::JobId;
+use enfilade_core::bugs::Bug;
 use enfilade_core::client::documents::DocumentCache;
 use enfilade_core::env::Env;
 use enfilade_placement::BucketId;
@@ -196,7 +197,7 @@ pub async fn cut_over(
         return Ok(());
     }
     import.busy().map_or(Ok(()), |cause| Err(refuse(&cause)))?;
-    if !import.is_settled && proof == CutOver::Settled {
+    if !import.is_settled && proof == CutOver::Settled && !Bug::UnsettledCutOver.is_on() {
         return Err(refuse(
             "its last pass did not find it equal to the source, with all data copied; stop the \
              writes there, and run `enfilade import --cut-over`",
