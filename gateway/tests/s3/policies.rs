@@ -406,7 +406,8 @@ async fn a_policy_from_minio_tests_each_part_by_its_own_headers() {
     ] {
         let demand = vec![when(put("Allow"), json!({"StringEquals": {key: operand}}))];
         let refusal = when(put("Deny"), json!({"StringNotEquals": {key: operand}}));
-        for theirs in [demand, vec![put("Allow"), refusal]] {
+        for mut theirs in [demand, vec![put("Allow"), refusal]] {
+            theirs.push(statement("Allow", "s3:PutObjectTagging"));
             let translated = enfilade_iam::minio::bucket_policy("bucket", &document(&theirs));
             for (policy, status) in [(document(&theirs), 200), (translated.policy.unwrap(), 403)] {
                 let set = call("PUT", "/bucket").query("policy", "").body(policy);
