@@ -1,15 +1,19 @@
 //! Finds local space for a version before a job pays for its restore and its download.
+//!
+//! Heartbeats show a write late, so the tasks of a gateway also count what they have taken. They do
+//! not see the transfers of other gateways, which the space above the fill limit absorbs.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use enfilade_core::api::MetadataClient;
 use enfilade_core::api::class::ClassCatalog;
 use enfilade_core::api::error::MetadataError;
 use enfilade_core::api::root::RootView;
-use enfilade_placement::VolumeKind;
 use enfilade_placement::choose::FILL_LIMIT_PERCENT;
 use enfilade_placement::units::ByteSize;
+use enfilade_placement::{PoolId, VolumeKind};
 use parking_lot::Mutex;
 
 use super::{JobError, Shape, TaskContext};
@@ -17,14 +21,9 @@ use super::{JobError, Shape, TaskContext};
 /// The time for which a measurement of the free space is used. It exceeds the lag of heartbeats.
 const MEASURED_FOR: Duration = Duration::from_secs(5);
 
-/// The bytes that one attempt of a task has taken.
+/// The space that all tasks of a gateway have taken, by pool.
 #[derive(Default)]
-pub(super) struct Rooms {
-    /// The free bytes, and when they expire. The flag tells that the promises of the job's other
-    /// tasks are deducted.
-    measured: tokio::sync::Mutex<BTreeMap<(VolumeKind, bool), (u64, Duration)>>,
-    taken: Mutex<Taken>,
-}
+pub(super) struct TakenSpace(Mutex<BTreeMap<PoolId, Arc<Mutex<Taken>>>>);
 
 #[derive(Default)]
 struct Taken {
@@ -34,38 +33,54 @@ struct Taken {
     written: BTreeMap<Duration, u64>,
 }
 
+/// Pending bytes, which are given back when this is dropped.
+struct Reservation {
+    taken: Arc<Mutex<Taken>>,
+    len: u64,
+}
+
+impl Drop for Reservation {
+    fn drop(&mut self) {
+        self.taken.lock().pending -= self.len;
+    }
+}
+
+/// What one attempt of a task knows and keeps.
+#[derive(Default)]
+pub(super) struct Rooms {
+    /// The free bytes, and when they expire. The flag tells that the promises of the job's other
+    /// tasks are deducted.
+    measured: tokio::sync::Mutex<BTreeMap<(VolumeKind, bool), (u64, Duration)>>,
+    kept: Mutex<BTreeMap<PoolId, Reservation>>,
+}
+
 /// The space for one version. It is given back when it is dropped.
 pub(crate) struct Room<'a> {
     task: &'a TaskContext,
-    len: u64,
+    pool: PoolId,
+    reservation: Reservation,
 }
 
 impl Room<'_> {
     /// Records that the version was written.
     pub(crate) fn fill(self) {
         let second = Duration::from_secs(self.task.store().env.clock.now().as_secs());
-        *self
-            .task
-            .rooms
-            .taken
-            .lock()
-            .written
-            .entry(second)
-            .or_default() += self.len;
+        let Reservation { taken, len } = &self.reservation;
+        *taken.lock().written.entry(second).or_default() += len;
     }
 
     /// Keeps the space until the end of the attempt, for a version that is being restored. A queue
     /// repeats its entries within one attempt, so it keeps nothing.
     pub(crate) fn keep(mut self) {
-        if self.task.shape == Shape::Scan {
-            self.task.position.lock().state.promised += std::mem::take(&mut self.len);
+        if self.task.shape != Shape::Scan {
+            return;
         }
-    }
-}
-
-impl Drop for Room<'_> {
-    fn drop(&mut self) {
-        self.task.rooms.taken.lock().pending -= self.len;
+        self.task.position.lock().state.promised += self.reservation.len;
+        let mut kept = self.task.rooms.kept.lock();
+        if let Some(mut earlier) = kept.remove(&self.pool) {
+            self.reservation.len += std::mem::take(&mut earlier.len);
+        }
+        kept.insert(self.pool, self.reservation);
     }
 }
 
@@ -93,9 +108,15 @@ impl TaskContext {
             }
             (*free, *until) = (bytes, now + MEASURED_FOR);
         }
-        let mut taken = self.rooms.taken.lock();
-        (taken.written).retain(|ended, _| *ended + 2 * MEASURED_FOR >= *until);
-        let left = free.saturating_sub(taken.pending + taken.written.values().sum::<u64>());
+        let pool = kind.pool;
+        let of_pool = Arc::clone(self.shared.space.0.lock().entry(pool).or_default());
+        let mut taken = of_pool.lock();
+        // Another task's measurement may be older than ours.
+        (taken.written).retain(|ended, _| *ended + 2 * MEASURED_FOR >= now);
+        let unseen = taken
+            .written
+            .range(until.saturating_sub(2 * MEASURED_FOR)..);
+        let left = free.saturating_sub(taken.pending + unseen.map(|(_, len)| len).sum::<u64>());
         if len > left {
             let [len, left] = [len, left].map(ByteSize::bytes);
             return Err(JobError::Retry(format!(
@@ -104,7 +125,12 @@ impl TaskContext {
             )));
         }
         taken.pending += len;
-        Ok(Room { task: self, len })
+        let taken = Arc::clone(&of_pool);
+        Ok(Room {
+            task: self,
+            pool,
+            reservation: Reservation { taken, len },
+        })
     }
 }
 

@@ -14,6 +14,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::Handlers;
 use super::catalog::{self, Job};
+use super::room::TakenSpace;
 use super::schedule::{self, Claim, Timing};
 use super::spec::SUBMITTED_END;
 use super::statuses::Statuses;
@@ -67,6 +68,7 @@ pub(super) struct Shared {
     pub(super) handlers: Handlers,
     pub(super) metrics: JobMetrics,
     pub(super) pacer: Pacer,
+    pub(super) space: TakenSpace,
     /// The name of this gateway in leases.
     pub(super) holder: String,
     /// A runner with an extractor runs the jobs of extraction and no others. It leaves the queue
@@ -90,6 +92,7 @@ impl JobRunner {
             handlers,
             metrics,
             pacer,
+            space: TakenSpace::default(),
             holder: holder.to_owned(),
             extractor,
         });
