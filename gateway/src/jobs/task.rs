@@ -326,14 +326,17 @@ impl TaskContext {
             let text = format!("a checkpoint of {} bytes is too large", checkpoint.len());
             return Err(JobError::Failed(text));
         }
-        {
-            let (state, checkpoint) = (&mut self.position.lock().state, hex::encode(checkpoint));
-            if state.checkpoint != checkpoint {
-                state.checkpoint = checkpoint;
-                state.clear_error();
-            }
-        }
+        self.mark(&checkpoint);
         self.persist(Lease::Renew, None).await
+    }
+
+    /// Sets a short checkpoint, which becomes durable with the next renewal of the lease.
+    pub(crate) fn mark(&self, checkpoint: &[u8]) {
+        let (state, checkpoint) = (&mut self.position.lock().state, hex::encode(checkpoint));
+        if state.checkpoint != checkpoint {
+            state.checkpoint = checkpoint;
+            state.clear_error();
+        }
     }
 
     /// Like [`Self::save`], for visits that share the checkpoint.

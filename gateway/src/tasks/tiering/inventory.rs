@@ -184,6 +184,8 @@ where
                 let copies = results.len();
                 (results.into_iter()).try_for_each(|result| count(task, &name, result))?;
                 (last, unsaved) = (name, unsaved + copies);
+                // A renewal of the lease stores the counts, which a later attempt must not repeat.
+                task.mark(last.as_bytes());
                 if unsaved >= CHECKPOINT_EVERY {
                     task.save(Bytes::from(last.clone())).await?;
                     unsaved = 0;

@@ -4,9 +4,13 @@ use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
+use enfilade_core::api::document::DocumentEdit;
+use enfilade_core::api::qos::{BuiltIn, QosPolicy};
+use enfilade_core::api::root::RootCommand;
+use enfilade_core::env::Env;
 use enfilade_core::testing::until;
 use enfilade_gateway::jobs::MoveAction::{Migrate, Premigrate};
-use enfilade_gateway::jobs::{JobSpec, JobState};
+use enfilade_gateway::jobs::{self, JobSpec, JobState};
 use enfilade_gateway::remotes;
 use enfilade_gateway::tiering::rules::{Policy, Rule};
 use tokio::time::sleep;
@@ -356,4 +360,36 @@ async fn a_repack_takes_the_members_from_local_data() {
             assert!(cloud.is_intact(key, len).await, "{key}");
         }
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_recovery_that_loses_its_lease_counts_each_copy_once() {
+    let cloud = Cloud::start(true, None).await;
+    cloud.fill(&[300_000; 30]).await;
+    cloud.fixture.run(Migrate, CLOUD).await;
+    let follower = cloud.fixture.cluster.successor().await;
+    let owner = remotes::owner_of(&cloud.fixture.cluster.gateway.view().root());
+    cloud.hand_to(&follower, |tier| tier.owner = owner).await;
+    // The walk must outlast a renewal of its lease.
+    let slow = QosPolicy {
+        requests: Some(8),
+        ..QosPolicy::default()
+    };
+    let edits = vec![DocumentEdit::put(BuiltIn::Jobs.key(), slow.body())];
+    let expected = None;
+    (follower.apply(RootCommand::EditDocuments { edits, expected })).await;
+    sleep(Duration::from_secs(1)).await;
+
+    let (tier, dry_run) = (CLOUD, false);
+    let spec = JobSpec::Recover { tier, dry_run };
+    let job = jobs::submit(&*follower.metadata, &Env::real(), spec).await;
+    let job = job.unwrap();
+    follower.run_jobs();
+    let begun = follower.job_until(job, |job| job.objects > 0).await;
+    assert!(begun.objects < 30, "{begun:?}");
+    follower.kill_jobs();
+    follower.metadata.advance(Duration::from_secs(20));
+    follower.run_jobs();
+    let done = follower.job_until(job, |job| job.state.has_ended()).await;
+    assert_eq!((done.objects, done.bytes), (30, 30 * 300_000));
 }
