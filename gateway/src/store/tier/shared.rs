@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use enfilade_core::api::residency::RemoteId;
-use enfilade_remote::{RemoteError, Stored};
+use enfilade_remote::{RemoteError, Stored, TierStore};
 use parking_lot::Mutex;
 use tokio::sync::OnceCell;
 
@@ -87,9 +87,16 @@ pub(crate) struct Members {
     _memory: Memory,
 }
 
-impl Members {
-    /// Downloads the members in `slots`, with one request for those that are close together.
-    pub(crate) async fn download(
+/// The places of some members of a pack, with their CRCs.
+pub(crate) struct Places {
+    tier: (RemoteId, TierStore),
+    object: String,
+    places: BTreeMap<u8, (Range<u64>, u64)>,
+}
+
+impl Places {
+    /// Reads the table of a pack for the members in `slots`.
+    pub(crate) async fn find(
         store: &Store,
         tier: RemoteId,
         pack: &str,
@@ -99,12 +106,26 @@ impl Members {
         let table = Part::Data.table(&tier_store, pack).await?;
         let mut places = table.map(|table| table.slots).unwrap_or_default();
         places.retain(|slot, _| slots.contains(slot));
-        let spans = spans(places.values().map(|(range, _)| range.clone()));
+        Ok(Self {
+            tier: (tier, tier_store),
+            object: Part::Data.object(pack),
+            places,
+        })
+    }
+
+    /// The range of each request of the download.
+    pub(crate) fn spans(&self) -> Vec<Range<u64>> {
+        spans(self.places.values().map(|(range, _)| range.clone()))
+    }
+
+    /// Downloads the members, with one request for those that are close together.
+    pub(crate) async fn download(self, store: &Store) -> Result<Members, TierError> {
+        let (spans, (tier, tier_store), places) = (self.spans(), self.tier, self.places);
         let len = spans.iter().map(|span| span.end - span.start).sum();
         let _memory = store.transfers.reserve(tier, len, false).await;
-        let (object, mut chunks) = (Part::Data.object(pack), BTreeMap::new());
+        let mut chunks = BTreeMap::new();
         for span in spans {
-            let bytes = download(&tier_store, &object, span.clone()).await?;
+            let bytes = download(&tier_store, &self.object, span.clone()).await?;
             let Some(bytes) = bytes else { break };
             for (slot, (range, crc)) in places.iter().filter(|it| span.contains(&it.1.0.start)) {
                 let [from, to] = [range.start, range.end].map(|at| (at - span.start) as usize);
@@ -113,12 +134,12 @@ impl Members {
                 }
             }
         }
-        Ok(Self { chunks, _memory })
+        Ok(Members { chunks, _memory })
     }
 }
 
 /// Joins ascending ranges that are close together.
-fn spans(ranges: impl Iterator<Item = Range<u64>>) -> Vec<Range<u64>> {
+pub(crate) fn spans(ranges: impl Iterator<Item = Range<u64>>) -> Vec<Range<u64>> {
     let mut spans: Vec<Range<u64>> = Vec::new();
     for range in ranges {
         match spans.last_mut() {

@@ -5,7 +5,7 @@ use enfilade_remote::{Access, Listed, RemoteError, Seal, Stored, TierStore};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 
 use super::inventory::exists;
-use super::members::download_together;
+use super::members::{Payment, download_together};
 use crate::jobs::TaskContext;
 use crate::path::types::TierError;
 use crate::store::tier::format::{self, Component};
@@ -133,7 +133,8 @@ impl Check<'_> {
         let Some((pack, slot)) = pack::member(self.name) else {
             return false;
         };
-        let Ok(Ok(members)) = download_together(self.task, self.tier, (pack, slot)).await else {
+        let download = download_together(self.task, self.tier, (pack, slot), Payment::Held);
+        let Ok(Ok(members)) = download.await else {
             return false;
         };
         let open = |chunk| open_member(self.task.store(), self.name, self.len, chunk);

@@ -1,8 +1,9 @@
 //! Predicts the requests and bytes with which a version would reach its goal.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
-use bytes::Bytes;
+use bytes::{Buf as _, Bytes};
 use enfilade_core::api::record::ObjectRecord;
 use enfilade_core::api::residency::{CopyState, RemoteCopy};
 use enfilade_core::api::root::Bucket;
@@ -16,6 +17,7 @@ use crate::jobs::{Charge, JobError, TaskContext};
 use crate::store::remotes::Remote;
 use crate::store::tier::format::{self, Component};
 use crate::store::tier::pack::{self, PACK_MAX, SLOTS, TABLE_LEN};
+use crate::store::tier::shared::spans;
 use crate::store::tier::{is_archive, is_packed};
 
 /// The typical length of a manifest.
@@ -53,7 +55,10 @@ pub(super) async fn estimate(
     let sources = record.residency().in_state(CopyState::Verified);
     let source = sources.min_by_key(|copy| is_archive(store, copy.remote));
     if let Some(copy) = source.filter(|_| reads > 0) {
-        (0..reads).for_each(|_| task.charge(copy.remote, |_| download(task, copy, len)));
+        match (&goal.local, pack::member(&copy.name)) {
+            (Local::Recall { .. }, Some(member)) => bill_member(task, copy, member, len).await?,
+            _ => (0..reads).for_each(|_| task.charge(copy.remote, |_| download(copy, len))),
+        }
         if let Some(last_len) = to_restore(task, copy, len).await {
             task.charge(copy.remote, |tier| restore(tier, len, last_len));
         }
@@ -195,11 +200,54 @@ fn check_chunks(len: u64, reads_back: bool) -> Charge {
     }
 }
 
-pub(super) fn download(task: &TaskContext, copy: &RemoteCopy, len: u64) -> Charge {
-    // Members share the request for the table, and that for their chunks.
+/// Bills the download that a member shares with the others of its pack. The records do not tell the
+/// lengths of the members between them, which count with the mean of the rest.
+async fn bill_member(
+    task: &TaskContext,
+    copy: &RemoteCopy,
+    (pack, slot): (&str, u8),
+    len: u64,
+) -> Result<(), JobError> {
+    let bill = |visits: BTreeMap<u8, Vec<Bytes>>| async move {
+        let member = |mut item: Bytes| (item.get_u8(), item.get_u64());
+        let lens = BTreeMap::from_iter(visits.into_values().flatten().map(member));
+        let (mean, mut end) = (lens.values().sum::<u64>() / lens.len().max(1) as u64, 0);
+        let places = (0..=u8::MAX).filter_map(|slot| {
+            let start = end;
+            end += lens.get(&slot).unwrap_or(&mean);
+            lens.contains_key(&slot).then_some(start..end)
+        });
+        task.charge(copy.remote, |_| table());
+        task.charge(copy.remote, |_| requests(&spans(places)));
+        Ok(())
+    };
+    let item = [&[slot][..], &transfer(len).down.to_be_bytes()].concat();
+    let seat = task.seat(format!("{}/bill/{pack}", copy.remote), 0);
+    Box::pin(seat.fill(&task.store().env, vec![item.into()], bill)).await
+}
+
+/// The read of a pack's table.
+pub(super) fn table() -> Charge {
+    Charge {
+        milli_reads: 1000,
+        down: TABLE_LEN as u64,
+        ..Charge::default()
+    }
+}
+
+/// A request for each range.
+pub(super) fn requests(ranges: &[Range<u64>]) -> Charge {
+    Charge {
+        milli_reads: 1000 * ranges.len() as u64,
+        down: ranges.iter().map(|range| range.end - range.start).sum(),
+        ..Charge::default()
+    }
+}
+
+/// The download of a copy by itself.
+pub(super) fn download(copy: &RemoteCopy, len: u64) -> Charge {
     let (reads, table) = match pack::member(&copy.name) {
-        Some((pack, _)) if task.begins(pack, 0) => (2, TABLE_LEN as u64),
-        Some(_) => (0, 0),
+        Some(_) => (2, TABLE_LEN as u64),
         None => (format::chunk_count(len), 0),
     };
     Charge {

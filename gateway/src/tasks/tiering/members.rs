@@ -13,12 +13,13 @@ use parking_lot::Mutex;
 use tokio::sync::OnceCell;
 
 use super::check::PackData;
+use super::estimate;
 use super::manifest::{self, Manifest};
-use crate::jobs::{JobError, TaskContext};
+use crate::jobs::{Charge, JobError, TaskContext};
 use crate::path::types::TierError;
 use crate::store::tier::format::crc64;
 use crate::store::tier::pack::{self, Folder, OBJECT_MAX, Part, Slots, Table};
-use crate::store::tier::shared::Members;
+use crate::store::tier::shared::{Members, Places};
 
 /// The fewest members that share a reading. A listing and an index cost as much as 50 small reads,
 /// and a member by itself as much as 19.
@@ -101,18 +102,45 @@ pub(super) async fn read_together(
     Box::pin(seat.fill(&task.store().env, Vec::new(), read)).await
 }
 
+/// Whether a visit holds money for its part of a shared download.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Payment {
+    Held,
+    /// The download asks the budget itself, because its cost depends on the gaps between members.
+    Due,
+}
+
 /// Downloads a member together with the others of its pack that the task wants now.
 pub(super) async fn download_together(
     task: &TaskContext,
     tier: RemoteId,
     (pack, slot): (&str, u8),
+    payment: Payment,
 ) -> Result<Result<Arc<Members>, TierError>, JobError> {
+    let afford = |charge: Charge| async move {
+        match payment {
+            Payment::Held => Ok(None),
+            Payment::Due => task.afford(tier, |_| charge).await.map(Some),
+        }
+    };
     let download = |visits: BTreeMap<u8, Vec<Bytes>>| async move {
         let slots = visits.into_values().flatten().collect::<Vec<_>>().concat();
-        let members = Members::download(task.store(), tier, pack, &slots).await;
+        let hold = afford(estimate::table()).await?;
+        let places = match Places::find(task.store(), tier, pack, &slots).await {
+            Ok(places) => places,
+            Err(error) => return Ok(Err(error)),
+        };
+        if let Some(hold) = hold {
+            hold.finish();
+        }
+        let hold = afford(estimate::requests(&places.spans())).await?;
+        let members = places.download(task.store()).await;
+        if let (Ok(_), Some(hold)) = (&members, hold) {
+            hold.finish();
+        }
         Ok(members.map(Arc::new))
     };
-    let seat = task.seat(format!("{tier}/download/{pack}"), 0);
+    let seat = task.seat(format!("{tier}/download/{payment:?}/{pack}"), 0);
     Box::pin(seat.fill(&task.store().env, vec![vec![slot].into()], download)).await
 }
 

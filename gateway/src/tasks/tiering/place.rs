@@ -361,7 +361,7 @@ impl<'a> Version<'a> {
             // No restore is paid for while the target is down.
             task.store().remotes.owned_tier(tier).await?;
             await_online(task, record).await?;
-            let download = |_: &_| estimate::download(task, &source, record.stored_len());
+            let download = |_: &_| estimate::download(&source, record.stored_len());
             task.afford(source.remote, download).await?.finish();
         }
         let charge = |tier: &_| estimate::upload(task, tier, &self.at.key, record);

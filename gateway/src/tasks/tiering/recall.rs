@@ -11,7 +11,7 @@ use enfilade_placement::{RequestId, UploadId, VolumeKind};
 
 use super::archive::{await_online, needs_restore};
 use super::estimate;
-use super::members::download_together;
+use super::members::{Payment, download_together};
 use super::place::{Version, refused};
 use crate::jobs::JobError;
 use crate::jobs::relocation::{
@@ -75,21 +75,9 @@ pub(super) async fn recall(
         }
         result => result?,
     }
-    let hold = match first_copy(store, record) {
-        Some(copy) => Some(
-            task.afford(copy.remote, |_| {
-                estimate::download(task, &copy, len - start)
-            })
-            .await?,
-        ),
-        None => None,
-    };
     let blobs = (lens, staged);
     let is_attached = download(version, found, (redundancy, upload), blobs, until_ms).await?;
     room.fill();
-    if let Some(hold) = hold {
-        hold.finish();
-    }
     Ok(is_attached)
 }
 
@@ -104,28 +92,37 @@ async fn download(
     let (start, len) = (lens[..staged].iter().sum(), found.record.stored_len());
     let relocation = Relocation::begin(version.task, &version.at, redundancy, len - start).await;
     let mut relocation = relocation.map_err(failed)?;
+    let mut hold = None;
     let (mut source, _memory) = match read_member(version, &found.record).await? {
         Some((source, member)) => (source, Some(member)),
         None => {
             let (store, patience) = (version.task.store(), Some(PATIENCE));
+            if let Some(copy) = first_copy(store, &found.record) {
+                let charge = |_: &_| estimate::download(&copy, len - start);
+                hold = Some(version.task.afford(copy.remote, charge).await?);
+            }
             (
                 read_patiently(store, &version.at, found, start..len, patience).await?,
                 None,
             )
         }
     };
-    if lens.len() <= 1 {
+    let result = if lens.len() <= 1 {
         let (blob, inline) = (relocation.write(&mut source, len, None).await).map_err(failed)?;
-        return attach(version, NewContent::Blob { blob, inline }, until_ms).await;
-    }
-    let result = match stage(version, relocation, source, upload, (&lens, staged)).await {
-        Ok(()) => attach(version, NewContent::Staged(upload), until_ms).await,
-        Err(error) => Err(error),
+        attach(version, NewContent::Blob { blob, inline }, until_ms).await
+    } else {
+        match stage(version, relocation, source, upload, (&lens, staged)).await {
+            Ok(()) => attach(version, NewContent::Staged(upload), until_ms).await,
+            Err(error) => Err(error),
+        }
     };
     // After any other error, the next attempt continues with the parts.
-    if matches!(result, Ok(false) | Err(JobError::Failed(_))) {
+    if lens.len() > 1 && matches!(result, Ok(false) | Err(JobError::Failed(_))) {
         // Refused if the attachment took effect after all.
         let _outcome = version.write(None, KeyOp::AbortUpload { upload }).await?;
+    }
+    if let (Ok(_), Some(hold)) = (&result, hold) {
+        hold.finish();
     }
     result
 }
@@ -144,7 +141,7 @@ async fn read_member(
     else {
         return Ok(None);
     };
-    match download_together(version.task, copy.remote, (pack, slot)).await? {
+    match download_together(version.task, copy.remote, (pack, slot), Payment::Due).await? {
         Ok(members) => {
             let chunk = members.chunks.get(&slot).cloned();
             let source = chunk.and_then(|chunk| open_member(store, &copy.name, len, chunk));

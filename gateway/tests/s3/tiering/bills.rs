@@ -12,8 +12,12 @@ use enfilade_gateway::remotes::Price;
 use enfilade_gateway::tiering::rules::{Policy, Rule};
 
 use super::archives::ARCHIVE;
+use super::audit::settle;
+use super::budgets::is_still;
 use super::cloud::{CLOUD, Cloud};
 use super::fixture::{COLD, Options};
+use super::packs::delete;
+use crate::jobs::split;
 use crate::support::client::call;
 
 /// A tier at which a byte costs a millionth to download, and nothing else costs anything.
@@ -72,10 +76,8 @@ async fn a_budget_pauses_a_job_before_it_overspends_and_no_read() {
     let budget = 25 * LEN as u64;
     let job = jobs::submit_within(&*cluster.metadata, &env, spec, Some(budget), Vec::new());
     let job = job.await.unwrap();
-    let is_still = |job: &jobs::JobReport| {
-        job.state == JobState::Paused && job.tasks.iter().all(|task| task.state != "running")
-    };
     let paused = cloud.job_until(job, is_still).await;
+    assert_eq!(paused.state, JobState::Paused);
     assert!(paused.error.unwrap().contains("job budget"));
     let spent = downloaded(&cloud) - before;
     assert!(
@@ -264,31 +266,50 @@ async fn clients_see_an_offline_class_if_the_tier_shows_it() {
     }
 }
 
+/// Sends a heartbeat by which the cluster has room for `bytes` more.
+async fn report_room(cloud: &Cloud, bytes: u64) {
+    let cluster = &cloud.fixture.cluster;
+    let root = cluster.gateway.view().root();
+    let drive = root.topology.drives.values().next().unwrap();
+    let used = 900_000_000 - (bytes + 1000) / root.profile.unwrap().k() as u64;
+    let beat = Heartbeat {
+        cluster: root.cluster,
+        incarnation: root.incarnation,
+        enclosure: drive.enclosure,
+        drives: vec![DriveHeartbeat::new(
+            drive.id,
+            drive.state,
+            1_000_000_000,
+            used,
+        )],
+        shards: Vec::new(),
+        leaves: false,
+    };
+    cluster.metadata.heartbeat(beat).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_tasks_of_a_gateway_do_not_take_the_same_room() {
+    const LEN: u64 = 300_000;
+    let cloud = priced(None, &[LEN as usize; 10]).await;
+    let (cluster, before) = (&cloud.fixture.cluster, downloaded(&cloud));
+    split(cluster, "data", "5").await;
+    report_room(&cloud, 4 * LEN).await;
+    let job = cloud.submit(Recall).await;
+    let is_blocked = |job: &jobs::JobReport| {
+        let blocked = job.tasks.iter().filter(|task| task.error.is_some());
+        blocked.count() == 2
+    };
+    cloud.job_until(job, is_blocked).await;
+    assert_eq!((downloaded(&cloud) - before) / LEN, 4);
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_recall_restores_and_downloads_only_what_fits() {
     const LEN: u64 = 300_000;
     let cloud = priced(ARCHIVE, &[LEN as usize; 10]).await;
-    let (cluster, before) = (&cloud.fixture.cluster, downloaded(&cloud));
-    let root = cluster.gateway.view().root();
-    let report = async |objects: u64| {
-        let drive = root.topology.drives.values().next().unwrap();
-        let used = 900_000_000 - (objects * LEN + 1000) / root.profile.unwrap().k() as u64;
-        let beat = Heartbeat {
-            cluster: root.cluster,
-            incarnation: root.incarnation,
-            enclosure: drive.enclosure,
-            drives: vec![DriveHeartbeat::new(
-                drive.id,
-                drive.state,
-                1_000_000_000,
-                used,
-            )],
-            shards: Vec::new(),
-            leaves: false,
-        };
-        cluster.metadata.heartbeat(beat).await.unwrap();
-    };
-    report(4).await;
+    let before = downloaded(&cloud);
+    report_room(&cloud, 4 * LEN).await;
     let options = Options {
         dry_run: true,
         ..Options::default()
@@ -305,7 +326,7 @@ async fn a_recall_restores_and_downloads_only_what_fits() {
         (cloud.tier.finish_restores(), downloaded(&cloud)),
         (4, before)
     );
-    report(100).await;
+    report_room(&cloud, 100 * LEN).await;
     let has_ended = |job: &jobs::JobReport| {
         cloud.tier.finish_restores();
         job.state.has_ended()
@@ -331,4 +352,51 @@ async fn the_estimate_knows_that_the_versions_of_a_key_share_no_pack() {
     assert_eq!(preview.bill.unwrap().write_requests, 2 * 4);
     cloud.fixture.run(Premigrate, CLOUD).await;
     assert!(cloud.objects("/data").len() >= 4);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_estimate_and_the_budget_count_the_gaps_that_deleted_members_leave() {
+    // A short gap is downloaded, and a long one costs another request.
+    for (len, price) in [(1000, Price::Download), (10_000, Price::Read)] {
+        let cloud = Cloud::start(true, None).await;
+        let cluster = &cloud.fixture.cluster;
+        let prices = [(price, 1000 << 30)].into();
+        cloud.hand_to(cluster, |tier| tier.prices = prices).await;
+        cloud.fill(&[len; 60]).await;
+        cloud.fixture.run(Migrate, CLOUD).await;
+        for key in 0..60 {
+            let record = cloud.fixture.record(&key.to_string()).await;
+            if record.residency().copies[0]
+                .name
+                .ends_with(['1', '2', '5', '8'])
+            {
+                delete(&cloud, key).await;
+            }
+        }
+        settle(cluster).await;
+        let options = Options {
+            dry_run: true,
+            ..Options::default()
+        };
+        let preview = cloud.fixture.run_with(Recall, CLOUD, options).await;
+        let estimate = money(preview.bill);
+
+        let spec = cloud.fixture.spec(Recall, CLOUD, Options::default());
+        let (metadata, env, low) = (&*cluster.metadata, Env::real(), estimate * 8 / 10);
+        let job = jobs::submit_within(metadata, &env, spec, Some(low), Vec::new());
+        let job = job.await.unwrap();
+        assert_eq!(cloud.job_until(job, is_still).await.state, JobState::Paused);
+        let first = money(costs(&cloud, job).await.actual);
+        assert!(first <= low, "{first} of {low}");
+
+        let documents = cluster.gateway.view().documents();
+        let raised = jobs::set_budget(metadata, &env, &documents, (job, None));
+        raised.await.unwrap();
+        cloud.job_until(job, |job| job.state.has_ended()).await;
+        let actual = money(costs(&cloud, job).await.actual) - first;
+        assert!(
+            actual.abs_diff(estimate) < estimate / 20,
+            "{actual} for {estimate}"
+        );
+    }
 }

@@ -45,7 +45,7 @@ async fn raise(cloud: &Cloud, job: JobId, requests: u64) {
     raised.await.unwrap();
 }
 
-fn is_still(job: &JobReport) -> bool {
+pub(super) fn is_still(job: &JobReport) -> bool {
     job.state != JobState::Running && job.tasks.iter().all(|task| task.state != "running")
 }
 
