@@ -20,7 +20,7 @@ use tokio::process::{Child, Command};
 use crate::client::raw;
 pub(crate) use ask::{Ask, Status};
 pub(crate) use binary::find;
-pub(crate) use nodes::Nodes;
+pub(crate) use nodes::{Network, Nodes};
 use process::Process;
 pub(crate) use relay::Block;
 pub(crate) use run_file::Enclosure;

@@ -1,5 +1,5 @@
 //! A cluster in the production form: one `enfilade node` process for each enclosure, configured
-//! and initialized as the manual describes. Peers reach each node through relays.
+//! and initialized as the manual describes.
 
 use std::fmt::Write as _;
 use std::fs::OpenOptions;
@@ -21,14 +21,23 @@ use crate::client::raw;
 /// The number of nodes that hold the first metadata replicas, if the cluster has that many.
 const FOUNDERS: u32 = 5;
 
+/// How peers reach a node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Network {
+    /// Through relays, which can block its ports.
+    Relayed,
+    /// Without the CPU time and the delay that a relay adds to each message.
+    Direct,
+}
+
 /// The addresses of a node.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Addresses {
     pub(crate) s3: SocketAddr,
     pub(crate) admin: SocketAddr,
-    /// The advertised metadata address, which a relay serves.
+    /// The advertised metadata address, which a relay may serve.
     pub(crate) meta: SocketAddr,
-    /// The advertised data address, which a relay serves.
+    /// The advertised data address, which a relay may serve.
     pub(crate) data: SocketAddr,
     meta_listen: SocketAddr,
     data_listen: SocketAddr,
@@ -39,7 +48,7 @@ struct Node {
     addresses: Addresses,
     binary: PathBuf,
     /// The relays live as long as the process, so that a dead node refuses connections.
-    running: Option<(Child, [Relay; 2])>,
+    running: Option<(Child, Vec<Relay>)>,
 }
 
 /// The nodes of a cluster, with enclosure ids from 1. Dropping it kills all of them.
@@ -56,7 +65,7 @@ impl Nodes {
     pub(crate) async fn create(
         binary: &Path,
         folder: &Path,
-        shape: &Shape,
+        (shape, network): (&Shape, Network),
         login: Login,
         patience: Duration,
     ) -> anyhow::Result<Nodes> {
@@ -65,6 +74,10 @@ impl Nodes {
         for id in 1..=shape.enclosures {
             let host = u8::try_from(id).context("too many enclosures")?;
             let [s3, admin, meta, data, meta_listen, data_listen] = free_addresses(host)?;
+            let (meta, data) = match network {
+                Network::Relayed => (meta, data),
+                Network::Direct => (meta_listen, data_listen),
+            };
             nodes.push(Node {
                 addresses: Addresses {
                     s3,
@@ -230,10 +243,12 @@ listen = "{s3}"
     /// Starts a node without waiting for it.
     pub(crate) async fn start(&mut self, id: u32) -> anyhow::Result<()> {
         let at = self.addresses(id);
-        let relays = [
-            Relay::start(at.meta, at.meta_listen, self.rules.subscribe()).await?,
-            Relay::start(at.data, at.data_listen, self.rules.subscribe()).await?,
-        ];
+        let mut relays = Vec::new();
+        for (advertised, listen) in [(at.meta, at.meta_listen), (at.data, at.data_listen)] {
+            if advertised != listen {
+                relays.push(Relay::start(advertised, listen, self.rules.subscribe()).await?);
+            }
+        }
         let path = self.node_folder(id).join("node.log");
         let log = OpenOptions::new().create(true).append(true).open(&path);
         let log = log.with_context(|| format!("opening {}", path.display()))?;

@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use anyhow::ensure;
 
-use super::Options;
 use super::stage::{Ground, Stage};
 use super::verdict::Verdict;
+use super::{Options, Scenario};
 use crate::check::available::seconds;
 use crate::check::{Finding, Kind, stall};
 use crate::client::Store;
-use crate::cluster::Nodes;
+use crate::cluster::{Network, Nodes};
 use crate::workload::Load;
 
 /// The time within which a node must exit after SIGTERM, whatever its clients and peers do.
@@ -41,8 +41,12 @@ impl Stage<Nodes> {
         let seed = options.seed.unwrap_or_else(rand::random);
         let ground = Ground::lay(options, seed, options.scenario.name())?;
         let (shape, login) = (options.shape(), ground.login.clone());
-        let nodes =
-            Nodes::create(binary, &ground.folder, &shape, login, options.patience()).await?;
+        let network = match options.scenario {
+            Scenario::Qos => Network::Direct,
+            _ => Network::Relayed,
+        };
+        let shape = (&shape, network);
+        let nodes = Nodes::create(binary, &ground.folder, shape, login, options.patience()).await?;
         let stage = Stage::on(ground, options, nodes, None).await?;
         stage.keep().await?;
         Ok(stage)

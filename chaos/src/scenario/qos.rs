@@ -59,11 +59,13 @@ const LIMITS: [(&str, u32, Request, Connections); 3] = [
 ];
 
 /// The request, and the connections of the guaranteed tenant and of its neighbour.
-const SHARES: [(Request, Connections, Connections); 4] = [
+const SHARES: [(Request, Connections, Connections); 6] = [
     (LARGE_GET, [8, 8], [128, 128]),
     (LARGE_PUT, [8, 8], [128, 128]),
     (SMALL_GET, [8, 8], [128, 128]),
     (LARGE_GET, [16, 0], [0, 256]),
+    (LARGE_PUT, [32, 32], [128, 128]),
+    (SMALL_GET, [32, 32], [128, 128]),
 ];
 
 pub(crate) async fn run(options: &Options) -> anyhow::Result<Verdict> {

@@ -18,7 +18,7 @@ use super::versions::{self, Catalog};
 use super::{Options, until};
 use crate::check::{Finding, Kind};
 use crate::client::{Condition, Store, Version};
-use crate::cluster::{self, Ask, Deployment, Nodes};
+use crate::cluster::{self, Ask, Deployment, Network, Nodes};
 use crate::walk;
 use crate::workload::ops::Plan;
 use crate::workload::{Load, body, keep};
@@ -124,7 +124,14 @@ impl Run {
         let ground = Ground::lay(options, seed, options.scenario.name())?;
         let (folder, login) = (std::path::absolute(&ground.folder)?, ground.login.clone());
         let (binary, shape) = (cluster::find(options.binary.as_deref())?, options.shape());
-        let nodes = Nodes::create(&binary, &folder, &shape, login, options.patience()).await?;
+        let nodes = Nodes::create(
+            &binary,
+            &folder,
+            (&shape, Network::Relayed),
+            login,
+            options.patience(),
+        )
+        .await?;
         let mut stage = Stage::on(ground, options, nodes, None).await?;
         let buckets = Arc::new(Buckets::at(&stage.s3, stage.cluster.s3()?));
         let created = buckets.create().await;

@@ -19,7 +19,7 @@ use super::versions::{self, Catalog};
 use super::{Options, until};
 use crate::check::{Finding, Kind};
 use crate::client::{Failure, Version};
-use crate::cluster::{self, Deployment, Login, Nodes};
+use crate::cluster::{self, Deployment, Login, Network, Nodes};
 use crate::history::{Action, Value};
 use crate::tier::garbage;
 use crate::tier::{Fault, Tier};
@@ -242,5 +242,12 @@ impl Run {
 async fn create(options: &Options, folder: PathBuf, login: &Login) -> anyhow::Result<Nodes> {
     std::fs::create_dir(&folder)?;
     let (binary, shape) = (cluster::find(options.binary.as_deref())?, options.shape());
-    Nodes::create(&binary, &folder, &shape, login.clone(), options.patience()).await
+    Nodes::create(
+        &binary,
+        &folder,
+        (&shape, Network::Relayed),
+        login.clone(),
+        options.patience(),
+    )
+    .await
 }
