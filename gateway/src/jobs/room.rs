@@ -45,7 +45,7 @@ impl Drop for Reservation {
     }
 }
 
-/// What one attempt of a task knows and keeps.
+/// The measurements and the kept reservations of one attempt of a task.
 #[derive(Default)]
 pub(super) struct Rooms {
     /// The free bytes, and when they expire. The flag tells that the promises of the job's other
