@@ -79,19 +79,14 @@ pub fn past_ms(text: &str) -> Result<u64, String> {
     })
 }
 
-/// Like [`time_ms`], for `meta restore --until`, which has always ignored an offset that follows
-/// a fraction of a second.
+/// Like [`time_ms`], for `meta restore --until`, which also accepts humantime's forms.
 pub fn restore_time(text: &str) -> Result<SystemTime, String> {
-    let time = time_ms(text).map(|ms| UNIX_EPOCH + Duration::from_millis(ms));
-    let Ok(utc) = humantime::parse_rfc3339_weak(text) else {
-        return time;
-    };
-    if text.contains('+') && !text.ends_with("+00:00") {
-        warn(&format!(
-            "'{text}' is read as UTC; for its offset to count, omit the fraction of a second"
-        ));
+    match time_ms(text) {
+        Ok(ms) => Ok(UNIX_EPOCH + Duration::from_millis(ms)),
+        // humantime ignores an offset that follows a fraction of a second.
+        Err(hint) if text.contains('+') && !text.ends_with("+00:00") => Err(hint),
+        Err(hint) => humantime::parse_rfc3339_weak(text).map_err(|_| hint),
     }
-    Ok(utc)
 }
 
 /// Parses bytes per second. It warns about a unit such as `Mb`, which usually stands for bits.
@@ -209,14 +204,15 @@ mod tests {
             "2026-01-01 00:00",
             "2026-01-01T00:00:00.000Z",
             "2026-01-01T02:00:00+02:00",
+            "2026-01-01T02:00:00.0+02:00",
+            "2025-12-31T18:30:00.000000-05:30",
             "20260101T000000Z",
         ] {
             assert_eq!(time_ms(text), Ok(new_year_ms), "{text}");
             assert_eq!(past_ms(text), Ok(new_year_ms), "{text}");
             assert_eq!(restore_time(text), Ok(new_year), "{text}");
         }
-        assert_eq!(time_ms("2026-01-01T02:00:00.0+02:00"), Ok(new_year_ms));
-        assert_eq!(restore_time("2026-01-01T00:00:00.0+02:00"), Ok(new_year));
+        assert!(restore_time("2026-01-01T00:00:00.0+99:99").is_err());
         assert!(past_ms("2H").unwrap() < past_ms("1h").unwrap());
         assert_eq!(past_ms(&format!("{}s", u64::MAX)), Ok(0));
         for wrong in ["", "yesterday", "2026-02-30", "01/02/2026", "1969-12-31"] {
