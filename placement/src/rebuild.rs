@@ -33,6 +33,8 @@ pub struct RebuildSpeed {
     pub link: u64,
     /// Whether the survivors of a volume are read once for all its lost members.
     pub shares_reads: bool,
+    /// The size of a full shard. One drive rebuilds it, however many others are idle.
+    pub shard_bytes: u64,
 }
 
 /// The time to rebuild a lost drive and a lost enclosure, including the wait before it.
@@ -99,7 +101,9 @@ impl RebuildSpeed {
         };
         let others = self.on(all.saturating_sub(largest));
         let others = others.min(over_links(enclosures.saturating_sub(1), lost));
-        let hours = |bytes, rate: u64| Rates::repair_hours(bytes, rate as f64, WAIT_HOURS);
+        let at = |bytes, rate: u64| Rates::repair_hours(bytes, rate as f64, WAIT_HOURS);
+        let one_shard = at(drive_bytes.min(self.shard_bytes), self.on(1));
+        let hours = |bytes, rate| at(bytes, rate).max(one_shard);
         RebuildTimes {
             rate,
             drive_hours: hours(drive_bytes, rate),
@@ -134,6 +138,7 @@ mod tests {
                 measured: None,
                 link,
                 shares_reads,
+                shard_bytes: 64 << 30,
             };
             let times = speed.times(code.parse().unwrap(), &[24; 8], 21_000_000_000_000);
             (times.enclosure_hours - WAIT_HOURS).round()
@@ -143,5 +148,25 @@ mod tests {
         assert_eq!(hours("12+4", LINK_ASSUMED, false), 38.0);
         assert_eq!(hours("12+4", LINK_ASSUMED, true), 21.0);
         assert_eq!(hours("12+4", LINK_ASSUMED / 4, true), 83.0);
+    }
+
+    #[test]
+    fn no_rebuild_is_shorter_than_that_of_one_shard() {
+        let minutes = |enclosures, drive_bytes| {
+            let speed = RebuildSpeed {
+                per_drive: 64 << 20,
+                ceiling: 1 << 30,
+                drives_max: 4096,
+                measured: None,
+                link: LINK_ASSUMED,
+                shares_reads: true,
+                shard_bytes: 64 << 30,
+            };
+            let times = speed.times("4+2".parse().unwrap(), &vec![24; enclosures], drive_bytes);
+            [times.drive_hours, times.enclosure_hours].map(|h| ((h - WAIT_HOURS) * 60.0).round())
+        };
+        assert_eq!(minutes(1000, 21_000_000_000_000), [17.0, 31.0]);
+        assert_eq!(minutes(100, 64 << 30), [17.0, 17.0]);
+        assert_eq!(minutes(100, 16 << 30), [4.0, 4.0]);
     }
 }

@@ -189,6 +189,7 @@ fn proposal(args: &SizeArgs) -> Result<Proposal> {
     };
     let defaults = RootView {
         level: Level::NEWEST.get(),
+        volume_target: args.volume_target.get(),
         ..RootView::default()
     };
     Ok(Proposal {

@@ -73,6 +73,7 @@ pub fn rebuild_speed(view: &RootView) -> RebuildSpeed {
         measured: Some(view.moves.repair_rate).filter(|rate| *rate > 0),
         link: LINK_ASSUMED,
         shares_reads: Level::new(view.level) >= Level::FOURTH,
+        shard_bytes: view.volume_target,
     }
 }
 
