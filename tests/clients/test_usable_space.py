@@ -2,6 +2,7 @@
 
 import json
 import os
+import time
 from itertools import count
 
 import pytest
@@ -12,6 +13,9 @@ import cluster
 MIB = 1 << 20
 # 4 and 12 data fragments both divide it without padding.
 SIZE = 3 * MIB // 2
+# Volumes are sealed and placed by the sizes in heartbeats. A fast machine fills these drives within
+# a few heartbeats, so that the first volumes grow to several times their target.
+RAW_FILL_SECONDS = 60
 
 
 def status(server):
@@ -27,6 +31,7 @@ def bytes_until_full(s3, limit):
         except ClientError as error:
             assert error.response["ResponseMetadata"]["HTTPStatusCode"] == 507, error
             return stored
+        time.sleep(RAW_FILL_SECONDS * SIZE / limit)
 
 
 @pytest.mark.parametrize(
