@@ -55,6 +55,6 @@ def chart(results: Results) -> str:
             bar(left, y + thickness + 2, scale, pale),
             text(left + scale + 6, y + thickness + 12, f"{number(theirs)} {unit}"),
         ]
-    footer = f"4+2 on six processes; {conditions(results)}"
+    footer = f"4+2 on six processes, 12+4 on eight; {conditions(results)}"
     parts += [text(left, height - 8, footer, 'font-size="11"'), "</svg>\n"]
     return "\n".join(parts)
