@@ -4,7 +4,8 @@
 //! count on the tier that exceeds the document was therefore written by a later state of the
 //! cluster, which may still need every copy.
 //!
-//! The count is not in the marker, because a delayed write of it could then undo a claim.
+//! The count is not in the marker, because a delayed write of it could then undo a claim. It has
+//! a checksum, because a count that a corrupt upload had raised would stop the owner for good.
 
 use std::time::Duration;
 
@@ -29,7 +30,7 @@ pub const LATER_STATE: &str = "a later state of this cluster";
 pub(super) const BUSY_PERIOD: Duration = Duration::from_secs(10);
 pub(super) const IDLE_PERIOD: Duration = Duration::from_secs(600);
 
-/// The reads that must agree on an unexpected count, which has no checksum.
+/// The reads of a count that is absent, corrupt or low. One bad read must not hide a later state.
 const READS: usize = 3;
 
 /// A step is random up to this, so that two images which start together do not stay level.
@@ -38,10 +39,27 @@ const STEP_MAX: u64 = 1 << 16;
 const OBJECT_BYTES_MAX: usize = 4096;
 
 /// The object on the tier.
-#[derive(Serialize, Deserialize)]
+#[derive(PartialEq, Serialize, Deserialize)]
 struct Stored {
     owner: String,
     count: u64,
+    crc32c: u32,
+}
+
+impl Stored {
+    fn new(owner: &str, count: u64) -> Self {
+        Self {
+            owner: owner.to_owned(),
+            count,
+            crc32c: crc_fast::crc32_iscsi(format!("{owner} {count}").as_bytes()),
+        }
+    }
+
+    /// The count in an object; `None` if it is corrupt or another owner's.
+    fn count_of(json: &[u8], owner: &str) -> Option<u64> {
+        let found: Self = serde_json::from_slice(json).ok()?;
+        (found == Self::new(owner, found.count)).then_some(found.count)
+    }
 }
 
 /// A cluster's access to the count of a tier whose marker names it.
@@ -89,34 +107,25 @@ impl<'a> Progress<'a> {
 
     /// The cluster's count; `None` if it is behind the tier's.
     async fn compare(&self) -> Result<Option<u64>, RemoteError> {
-        let (mut own, mut ahead) = (0, 0);
+        let mut own = 0;
         for _ in 0..READS {
             // In the opposite order of the writes.
             let there = self.read_tier().await?;
             own = self.read_document().await?.0;
-            if there == own {
-                return Ok(Some(own));
+            if there >= own {
+                return Ok((there == own).then_some(own));
             }
-            ahead += usize::from(there > own);
         }
-        match ahead {
-            0 => Ok(Some(own)),
-            READS => Ok(None),
-            _ => Err(RemoteError::Unavailable(format!(
-                "cannot read {PROGRESS}: it differs from one read to the next; retry shortly"
-            ))),
-        }
+        Ok(Some(own))
     }
 
     /// The count on the tier; 0 if it is absent, corrupt or another owner's.
     async fn read_tier(&self) -> Result<u64, RemoteError> {
-        let stored = match self.store.get_bytes(PROGRESS, OBJECT_BYTES_MAX).await {
-            Ok(json) => serde_json::from_slice::<Stored>(&json).ok(),
-            Err(RemoteError::NotFound(_) | RemoteError::Changed(_)) => None,
-            Err(error) => return Err(error),
-        };
-        let own = stored.filter(|stored| stored.owner == self.owner);
-        Ok(own.map_or(0, |stored| stored.count))
+        match self.store.get_bytes(PROGRESS, OBJECT_BYTES_MAX).await {
+            Ok(json) => Ok(Stored::count_of(&json, self.owner).unwrap_or(0)),
+            Err(RemoteError::NotFound(_) | RemoteError::Changed(_)) => Ok(0),
+            Err(error) => Err(error),
+        }
     }
 
     /// The count in the document, and the document's revision.
@@ -144,8 +153,7 @@ impl<'a> Progress<'a> {
         let request = RequestId::new(env.random.next_u128());
         let outcome = self.metadata.root(request, command).await;
         outcome.map_err(unavailable)?.map_err(unavailable)?;
-        let owner = self.owner.to_owned();
-        let json = serde_json::to_vec(&Stored { owner, count }).map_err(unavailable)?;
+        let json = serde_json::to_vec(&Stored::new(self.owner, count)).map_err(unavailable)?;
         self.store.put(PROGRESS, vec![Bytes::from(json)]).await?;
         Ok(count)
     }
@@ -198,5 +206,22 @@ impl Watch {
         };
         *seen = Some((count, now));
         is_due
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_flipped_bit_gives_another_count() {
+        let json = serde_json::to_vec(&Stored::new("us/1", 1_234_560)).unwrap();
+        assert_eq!(Stored::count_of(&json, "us/1"), Some(1_234_560));
+        assert_eq!(Stored::count_of(&json, "them/1"), None);
+        for bit in 0..json.len() * 8 {
+            let mut corrupt = json.clone();
+            corrupt[bit / 8] ^= 1 << (bit % 8);
+            assert_eq!(Stored::count_of(&corrupt, "us/1"), None, "bit {bit}");
+        }
     }
 }

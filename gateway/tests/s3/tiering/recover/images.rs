@@ -7,7 +7,7 @@ use enfilade_core::testing::until;
 use enfilade_gateway::jobs::MoveAction::Migrate;
 use enfilade_gateway::remotes::{self, LATER_STATE};
 use enfilade_remote::PROGRESS;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::support::client::call;
 use crate::tiering::audit::settle;
@@ -15,6 +15,11 @@ use crate::tiering::fixture::{COLD, Fixture};
 
 fn progress(fixture: &Fixture) -> Value {
     serde_json::from_slice(&fs::read(fixture.root(COLD).join(PROGRESS)).unwrap()).unwrap()
+}
+
+fn stored(owner: &str, count: u64) -> Value {
+    let crc32c = crc_fast::crc32_iscsi(format!("{owner} {count}").as_bytes());
+    json!({"owner": owner, "count": count, "crc32c": crc32c})
 }
 
 fn owner(fixture: &Fixture) -> String {
@@ -34,8 +39,8 @@ async fn migrated() -> Fixture {
 async fn a_cluster_deletes_nothing_on_a_tier_that_a_later_state_has_used() {
     let fixture = migrated().await;
     let files = fixture.files(COLD, "");
-    let mut later = progress(&fixture);
-    later["count"] = (later["count"].as_u64().unwrap() + (1 << 40)).into();
+    let count = progress(&fixture)["count"].as_u64().unwrap();
+    let later = stored(&owner(&fixture), count + (1 << 40));
     fs::write(fixture.root(COLD).join(PROGRESS), later.to_string()).unwrap();
     let delete = call("DELETE", "/data/key");
     fixture.client.send(delete).await.expect(204);
@@ -49,11 +54,14 @@ async fn a_cluster_deletes_nothing_on_a_tier_that_a_later_state_has_used() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_count_rises_with_use_and_a_lost_or_foreign_one_stops_nothing() {
+async fn the_count_rises_with_use_and_a_lost_corrupt_or_foreign_one_stops_nothing() {
     let fixture = migrated().await;
     let (us, path) = (owner(&fixture), fixture.root(COLD).join(PROGRESS));
-    let foreign = r#"{"owner":"another","count":9000000000000}"#;
-    for (number, found) in ["", "{", foreign].into_iter().enumerate() {
+    let foreign = stored("another", 1 << 40).to_string();
+    let mut raised = progress(&fixture);
+    raised["count"] = (1_u64 << 40).into();
+    let raised = raised.to_string();
+    for (number, found) in ["", "{", &foreign, &raised].into_iter().enumerate() {
         let before = progress(&fixture)["count"].as_u64();
         match found {
             "" => fs::remove_file(&path).unwrap(),
@@ -65,5 +73,6 @@ async fn the_count_rises_with_use_and_a_lost_or_foreign_one_stops_nothing() {
         fixture.run(Migrate, COLD).await;
         let after = progress(&fixture);
         assert!(after["count"].as_u64() > before && after["owner"] == *us);
+        assert_eq!(owner(&fixture), us);
     }
 }
