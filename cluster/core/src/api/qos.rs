@@ -37,7 +37,7 @@ pub struct QosPolicy {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum QosPolicyError {
     /// The policy has no value.
-    #[error("the policy sets neither a limit nor a share; set one, or remove the policy")]
+    #[error("the policy sets neither a limit nor a share; set one, or run `enfilade qos remove`")]
     Empty,
     /// The bandwidth is out of range.
     #[error("the bandwidth limit must be between 64 KiB and 1 TiB per second")]
