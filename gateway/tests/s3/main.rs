@@ -27,6 +27,7 @@ mod objects;
 mod outcomes;
 mod policies;
 mod presigned;
+mod qos;
 mod quotas;
 mod reencode;
 mod replication;

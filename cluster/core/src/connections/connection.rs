@@ -2,7 +2,7 @@
 
 use std::io::{self, IoSlice};
 use std::net::IpAddr;
-use std::os::fd::AsRawFd;
+use std::os::fd::{AsRawFd, RawFd};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -55,6 +55,8 @@ struct State {
     evicted: bool,
     /// See [`Activity::linger`].
     lingers: bool,
+    /// The kernel's socket, while it is open.
+    socket: Option<RawFd>,
     /// The tasks that wait to read and to write.
     wakers: [Option<Waker>; 2],
 }
@@ -104,6 +106,14 @@ impl Activity {
     /// ends when the client closes, or with an eviction, at the latest after the anonymous timeout.
     pub fn linger(&self) {
         self.0.state.lock().lingers = true;
+    }
+
+    /// Whether the client has closed the connection, or its sending direction. The kernel learns
+    /// that only after it has received all data that the client sent.
+    pub fn has_hung_up(&self) -> bool {
+        // The lock keeps the socket open.
+        let state = self.0.state.lock();
+        state.socket.is_some_and(is_closed_by_peer)
     }
 
     fn is_lingering(&self) -> bool {
@@ -176,6 +186,11 @@ struct CallState {
 }
 
 impl Call {
+    /// The activity of this request's connection.
+    pub fn activity(&self) -> Activity {
+        self.0.activity.clone()
+    }
+
     /// Keeps the connection open until this request ends. The request must not wait for data from
     /// an unauthenticated client afterwards.
     pub fn protect(&self) {
@@ -217,6 +232,7 @@ impl Connection {
         {
             tracing::debug!(%error, "failed to set socket options");
         }
+        activity.0.state.lock().socket = enfilade_net::socket(&stream).map(AsRawFd::as_raw_fd);
         Self {
             stream,
             activity,
@@ -263,8 +279,23 @@ fn limit_unsent(stream: &TcpStream) -> io::Result<()> {
     }
 }
 
+#[expect(
+    unsafe_code,
+    reason = "tokio reports a hang-up only to the owner of the socket"
+)]
+fn is_closed_by_peer(socket: RawFd) -> bool {
+    let mut asked = libc::pollfd {
+        fd: socket,
+        events: libc::POLLRDHUP,
+        revents: 0,
+    };
+    // SAFETY: the pointer refers to one live entry, and the call does not wait.
+    unsafe { libc::poll(&raw mut asked, 1, 0) > 0 }
+}
+
 impl Drop for Connection {
     fn drop(&mut self) {
+        self.activity.0.state.lock().socket = None;
         self.entry.0.remove(self.entry.1);
     }
 }

@@ -93,7 +93,7 @@ pub(crate) async fn serve(
         lengths = policy.lengths;
     }
     let (caller, version) = signer.map(|one| (one.caller, one.version)).unzip();
-    if let Some(call) = call.filter(|_| caller.is_some()) {
+    if let Some(call) = call.as_ref().filter(|_| caller.is_some()) {
         call.authenticated();
     }
     let (headers, metadata) = as_put(&fields)?;
@@ -111,6 +111,7 @@ pub(crate) async fn serve(
     .await?;
 
     context.trail = trail.clone();
+    context.extras.connection = call.as_ref().map(Call::activity);
     let file = Some(within(form.file, lengths));
     let stored = object::store(backend, &context, &bucket, key, Some(metadata), file, None);
     let stored = stored.instrument(context.span.clone()).await?;

@@ -22,6 +22,7 @@ use std::net::IpAddr;
 use std::sync::OnceLock;
 
 use bytes::Bytes;
+use enfilade_core::connections::Activity;
 use http::header::{CONTENT_TYPE, HOST};
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Method, Request, Uri};
@@ -94,6 +95,8 @@ pub(crate) struct Extras {
     pub(crate) url: Option<String>,
     /// Paces the request's object data.
     pub(crate) pass: Pass,
+    /// The client's connection, unless that is in memory.
+    pub(crate) connection: Option<Activity>,
 }
 
 impl Head {
@@ -251,6 +254,7 @@ impl Head {
             body: Bytes::new(),
             url: linked_key.map(|key| self.url_of(key)),
             pass: Pass::default(),
+            connection: None,
         };
         Ok((request, extras))
     }

@@ -319,7 +319,7 @@ impl Layer {
         exchange.operation = operation.as_ref().ok().map(|operation| operation.name);
         let (signed, payload) = authenticate(backend, &head).await?;
         let is_anonymous = signed.is_none();
-        if let Some(call) = request.call.filter(|_| !is_anonymous) {
+        if let Some(call) = request.call.as_ref().filter(|_| !is_anonymous) {
             call.authenticated();
         }
         // An anonymous caller does not learn which operations are implemented.
@@ -332,6 +332,7 @@ impl Layer {
         let (mut normalized, extras) = normalized.map_err(conceal)?;
         let mut context = RequestContext::new(operation, request.client, signed, extras);
         context.trail = exchange.trail.clone();
+        context.extras.connection = request.call.as_ref().map(Call::activity);
         context.span = tracing::debug_span!(
             "s3_request",
             id,
