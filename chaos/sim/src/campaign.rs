@@ -94,7 +94,7 @@ const BUGS: [(Bug, &[Item], &str); 21] = [
     (
         Bug::SharedAcknowledgement,
         &[Item::ShortPages, Item::CorruptLinks],
-        "fragments available",
+        "over corrupt links",
     ),
     (
         Bug::UnsettledCutOver,

@@ -6,7 +6,8 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use chaos_check::history::{AUDITOR, Outcome};
 use chaos_check::tier::Fault;
-use futures::future::{join, try_join, try_join_all};
+use enfilade_placement::profile::UNIT_DEFAULT;
+use futures::future::{join, join_all, try_join, try_join_all};
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
@@ -18,7 +19,7 @@ use super::{ADMIN, GATEWAYS, GRACE, MINUTE, SECOND, Scenario};
 use crate::client::{Admin, request};
 use crate::plan::{Item, TRANSFERS};
 use crate::world::Host;
-use crate::world::network::Stall;
+use crate::world::network::{Noise, Stall};
 
 /// A bucket whose objects the model ignores.
 pub(super) const SCRATCH: &str = "scratch";
@@ -63,6 +64,31 @@ impl Scenario {
             result
         };
         try_join(Box::pin(drill), clients).await?;
+        self.rest().await
+    }
+
+    /// A run that fails is appended again, even if a later run of its body succeeds (PROTOCOLS 11).
+    /// The clients' bodies rarely have several runs, and repair soon hides a missing fragment.
+    pub(super) async fn write_over_corrupt_links(&self) -> Result<()> {
+        let has = |item| self.plan.has(item);
+        if !has(Item::ShortPages) || !has(Item::CorruptLinks) || has(Item::SmallDrives) {
+            return Ok(());
+        }
+        let stripe = usize::from(self.plan.last_profile().0) * UNIT_DEFAULT as usize;
+        let to = |method, number| request(method, format_args!("{SCRATCH}/runs-{number}"));
+        let put = |number| {
+            let (write, _) = self.prepare((PLAIN, ""), &[4 * stripe], false);
+            let put = to("PUT", number).body(write.bytes);
+            put.patient(10 * SECOND).send(Host::GATEWAY)
+        };
+        let noise = Noise::new();
+        join_all((0..4).map(put)).await;
+        drop(noise);
+        let walked = self.check_fragments().await;
+        walked.context("after uploads over corrupt links")?;
+        let delete = |number| to("DELETE", number).expect(Host::GATEWAY);
+        self.within(20, async || try_join_all((0..4).map(delete)).await)
+            .await?;
         self.rest().await
     }
 

@@ -173,6 +173,7 @@ impl Scenario {
         self.finish_import().await?;
         self.check_widened().await?;
         self.check_fragments().await?;
+        self.write_over_corrupt_links().await?;
         self.lose_second_drive().await?;
         self.drain_during_bad_reads().await?;
         self.repair_during_bad_downloads().await?;
