@@ -8,7 +8,7 @@ use enfilade_core::api::work::JobId;
 use enfilade_placement::RequestId;
 
 use super::quota::{self, Addition};
-use super::{Change, Origin, Store, StoreError, StoreResult, outbox};
+use super::{Change, Origin, Store, StoreError, StoreResult, Waiter, outbox};
 
 /// The most attempts to propose a command while the bucket's settings keep changing.
 const REVISIONS_MAX: usize = 5;
@@ -32,6 +32,8 @@ pub(crate) struct Write<'a> {
     /// The meaning of `op` for the bucket's rules.
     pub(crate) change: Change<'a>,
     pub(crate) origin: Origin<'a>,
+    /// The command is proposed only while this client waits for it.
+    pub(crate) waiter: Option<&'a Waiter>,
     /// The ID of the blob that `op` references, if any.
     pub(crate) request: Option<RequestId>,
     /// The data that `op` adds under the quotas, with its logical size.
@@ -55,6 +57,7 @@ impl<'a> Write<'a> {
             op,
             change,
             origin: Origin::Cluster,
+            waiter: None,
             request: None,
             added: None,
             fence: None,
@@ -71,7 +74,8 @@ impl Store {
     /// versioning mode decides what the command does.
     ///
     /// # Errors
-    /// When the outcome is unknown, the bucket is gone, or a quota refuses the addition.
+    /// When the outcome is unknown, the bucket is gone, the client has left, or a quota refuses the
+    /// addition.
     pub(crate) async fn commit(&self, mut write: Write<'_>) -> StoreResult<Outcome> {
         let (name, id) = (&write.bucket.name, write.bucket.id);
         for attempt in 0..REVISIONS_MAX {
@@ -109,9 +113,12 @@ impl Store {
                 key: write.key.to_owned(),
                 op,
             };
+            let waiter = write.waiter.cloned().unwrap_or_default();
+            waiter.require()?;
+            let is_abandoned = Box::new(move || waiter.has_left());
             let outcome = match write.added {
-                Some(added) => quota::write(self, bucket, added, command).await?,
-                None => self.metadata.write(command).await?,
+                Some(added) => quota::write(self, bucket, added, command, is_abandoned).await?,
+                None => self.metadata.write_unless(command, is_abandoned).await?,
             };
             if !matches!(
                 outcome,

@@ -24,6 +24,7 @@ pub(crate) mod targets;
 pub(crate) mod text;
 pub(crate) mod tier;
 pub(crate) mod tolerance;
+mod waiter;
 
 use std::sync::Arc;
 
@@ -41,6 +42,7 @@ use self::qos::Qos;
 use self::quota::Enforcer;
 use self::remotes::Remotes;
 use self::tier::transfers::Transfers;
+pub(crate) use self::waiter::Waiter;
 use crate::path::DataPath;
 use crate::path::view::View;
 

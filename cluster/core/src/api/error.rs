@@ -41,6 +41,11 @@ pub enum MetadataError {
     Recovering,
 }
 
+/// The error for a write that was given up before any attempt could have been applied.
+pub(crate) fn abandoned() -> MetadataError {
+    MetadataError::Unavailable("the caller gave up the write before it was sent".to_owned())
+}
+
 /// Whether and how to retry a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Retry {

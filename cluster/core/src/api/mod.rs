@@ -84,6 +84,9 @@ use work::{NoWork, WorkClient};
 /// The result of a metadata request.
 pub type Result<T> = std::result::Result<T, MetadataError>;
 
+/// Tells whether the caller of a write has given it up.
+pub type IsAbandoned = Box<dyn Fn() -> bool + Send + Sync>;
+
 /// Client interface of the metadata service.
 ///
 /// Reads are linearizable: they observe every write acknowledged before they started, through any
@@ -99,6 +102,19 @@ pub trait MetadataClient: Send + Sync + 'static {
     ///
     /// `Ok(Err(refusal))` is the state machine's decision: committed and final.
     async fn write(&self, request: WriteRequest) -> Result<Outcome>;
+
+    /// Like [`MetadataClient::write`], but fails instead of sending or resending a command that is
+    /// abandoned. An attempt that has begun is awaited. The default checks only before the first.
+    async fn write_unless(
+        &self,
+        request: WriteRequest,
+        is_abandoned: IsAbandoned,
+    ) -> Result<Outcome> {
+        match is_abandoned() {
+            true => Err(error::abandoned()),
+            false => self.write(request).await,
+        }
+    }
 
     /// Returns the record of the current or the given version of an object, or `None` if it does
     /// not exist. A delete marker is returned as a record of its own kind.

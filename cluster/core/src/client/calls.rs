@@ -35,7 +35,7 @@ use crate::api::restore::{ExportPart, ExportQuery, FoundQuery, FoundShard};
 use crate::api::roles::{MetaHeartbeat, RoleReport};
 use crate::api::root::{LedgerQuery, LedgerRow, RootCommand, RootEnvelope, RootOutcome, RootView};
 use crate::api::work::WorkClient;
-use crate::api::{MetadataClient, Result, upload_from_parts};
+use crate::api::{IsAbandoned, MetadataClient, Result, upload_from_parts};
 use crate::call::{Answer, Call};
 
 /// Extracts the expected response variant.
@@ -109,6 +109,14 @@ impl<T: Transport> Client<T> {
 #[async_trait]
 impl<T: Transport> MetadataClient for Client<T> {
     async fn write(&self, request: WriteRequest) -> Result<Outcome> {
+        self.write_unless(request, Box::new(|| false)).await
+    }
+
+    async fn write_unless(
+        &self,
+        request: WriteRequest,
+        is_abandoned: IsAbandoned,
+    ) -> Result<Outcome> {
         let WriteRequest {
             request,
             bucket,
@@ -118,6 +126,7 @@ impl<T: Transport> MetadataClient for Client<T> {
         } = request;
         let row = ObjectKey::new(bucket, key.clone()).row_prefix();
         let mut effort = self.effort();
+        effort.is_abandoned = Some(is_abandoned);
         self.require(op.since(), &mut effort).await?;
         let (mut partition, epoch) = self.route(&row, &mut effort).await?;
         let deadline = self.deadline(partition, &mut effort).await?;

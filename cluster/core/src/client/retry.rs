@@ -10,10 +10,10 @@ use enfilade_placement::{EnclosureId, PartitionId, RequestId};
 use super::hints::Hints;
 use super::usage::PastShares;
 use super::views::{RoutedView, ViewCache};
-use crate::api::Result;
 use crate::api::command::{GroupTime, Refusal};
-use crate::api::error::{MetadataError, Retry};
+use crate::api::error::{self, MetadataError, Retry};
 use crate::api::root::{RootRefusal, RootView};
+use crate::api::{IsAbandoned, Result};
 use crate::call::{Answer, Call};
 use crate::env::Env;
 
@@ -84,6 +84,8 @@ pub(super) struct RetryState {
     hints: u32,
     /// Set once an attempt may have been applied.
     uncertain: Option<MetadataError>,
+    /// Checked before every attempt.
+    pub(super) is_abandoned: Option<IsAbandoned>,
 }
 
 impl<T: Transport> Client<T> {
@@ -107,6 +109,7 @@ impl<T: Transport> Client<T> {
             turn: 0,
             hints: 0,
             uncertain: None,
+            is_abandoned: None,
         }
     }
 
@@ -120,6 +123,9 @@ impl<T: Transport> Client<T> {
     pub(super) async fn perform(&self, call: &Call, effort: &mut RetryState) -> Result<Answer> {
         let group = call.group().unwrap_or(PartitionId::ROOT);
         loop {
+            if effort.is_abandoned.as_ref().is_some_and(|check| check()) {
+                return Err(effort.uncertain.take().unwrap_or_else(error::abandoned));
+            }
             let Some((replica, hinted)) = self.next_replica(group, effort) else {
                 return Err(MetadataError::Unavailable(
                     "no metadata replica address is known".to_owned(),

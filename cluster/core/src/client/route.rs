@@ -177,8 +177,7 @@ mod tests {
         }
     }
 
-    #[tokio::test(start_paused = true)]
-    async fn a_group_that_catches_up_expires_only_commands_in_doubt() {
+    fn client() -> Client<Doubtful> {
         let birth = BootstrapParams {
             cluster: ClusterId::new(1),
             profile: Profile::new(4, 2).unwrap(),
@@ -188,22 +187,50 @@ mod tests {
         };
         let env = Env::seeded(1);
         let service = Doubtful(MemoryMetadata::born(birth, env.clone()), false.into());
-        let client = Client::new(service, env, ClientSettings::default());
+        Client::new(service, env, ClientSettings::default())
+    }
+
+    fn delete(request: RequestId) -> WriteRequest {
+        WriteRequest {
+            request,
+            bucket: BucketId::new(1),
+            revision: 1,
+            key: "key".to_owned(),
+            op: KeyOp::Delete {
+                version: None,
+                conditions: Conditions::default(),
+                modified_ms: 0,
+            },
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_abandoned_write_is_neither_sent_nor_resent() {
+        let client = Arc::new(client());
+        let write = |number, is_abandoned| {
+            client.transport.1.store(true, Ordering::SeqCst);
+            client.write_unless(delete(RequestId::new(number)), is_abandoned)
+        };
+        assert!(write(1, Box::new(|| false)).await.is_ok());
+
+        let unsent = write(2, Box::new(|| true)).await;
+        assert!(matches!(unsent, Err(MetadataError::Unavailable(_))));
+        assert!(client.transport.1.load(Ordering::SeqCst));
+
+        let same = Arc::clone(&client);
+        let was_sent = move || !same.transport.1.load(Ordering::SeqCst);
+        let in_doubt = write(3, Box::new(was_sent)).await;
+        assert!(matches!(in_doubt, Err(MetadataError::UnknownOutcome(_))));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_group_that_catches_up_expires_only_commands_in_doubt() {
+        let client = client();
         let Doubtful(service, doubt) = &client.transport;
         let expired = async |number, in_doubt| {
             let request = RequestId::new(number);
             let root = client.root(request, RootCommand::EndMoves(Vec::new()));
-            let write = client.write(WriteRequest {
-                request,
-                bucket: BucketId::new(1),
-                revision: 1,
-                key: "key".to_owned(),
-                op: KeyOp::Delete {
-                    version: None,
-                    conditions: Conditions::default(),
-                    modified_ms: 0,
-                },
-            });
+            let write = client.write(delete(request));
             doubt.store(in_doubt, Ordering::SeqCst);
             let root = root.await.unwrap() == Err(RootRefusal::Expired);
             doubt.store(in_doubt, Ordering::SeqCst);

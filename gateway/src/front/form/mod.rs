@@ -28,6 +28,7 @@ use crate::front::request::{Head, RequestContext};
 use crate::front::s3::backend::checked_key;
 use crate::front::s3::{Backend, POST_OBJECT, errors, object, tagging};
 use crate::front::service::Client;
+use crate::store::Waiter;
 use crate::store::text::tags;
 
 /// Stands for the name of the file in any field.
@@ -62,6 +63,7 @@ pub(crate) async fn serve(
 ) -> S3Result<HttpResponse> {
     POST_OBJECT.check_intended(&head)?;
     let clock = &backend.env.clock;
+    let waiter = Waiter::new(call.as_ref(), clock);
     let form = tokio::select! {
         form = Form::read(head.header("content-type").unwrap_or_default(), body) => form?,
         () = clock.sleep(backend.settings.head_time) => return Err(errors::timed_out()),
@@ -111,7 +113,7 @@ pub(crate) async fn serve(
     .await?;
 
     context.trail = trail.clone();
-    context.extras.connection = call.as_ref().map(Call::activity);
+    context.extras.waiter = waiter;
     let file = Some(within(form.file, lengths));
     let stored = object::store(backend, &context, &bucket, key, Some(metadata), file, None);
     let stored = stored.instrument(context.span.clone()).await?;

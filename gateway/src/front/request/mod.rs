@@ -22,7 +22,6 @@ use std::net::IpAddr;
 use std::sync::OnceLock;
 
 use bytes::Bytes;
-use enfilade_core::connections::Activity;
 use http::header::{CONTENT_TYPE, HOST};
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Method, Request, Uri};
@@ -34,6 +33,7 @@ use crate::front::auth::{Payload, Trailers};
 use crate::front::s3::errors;
 use crate::front::service::Client;
 use crate::front::throttle::Proof;
+use crate::store::Waiter;
 use crate::store::qos::Pass;
 
 pub(crate) use context::RequestContext;
@@ -95,8 +95,7 @@ pub(crate) struct Extras {
     pub(crate) url: Option<String>,
     /// Paces the request's object data.
     pub(crate) pass: Pass,
-    /// The client's connection, unless that is in memory.
-    pub(crate) connection: Option<Activity>,
+    pub(crate) waiter: Waiter,
 }
 
 impl Head {
@@ -254,7 +253,7 @@ impl Head {
             body: Bytes::new(),
             url: linked_key.map(|key| self.url_of(key)),
             pass: Pass::default(),
-            connection: None,
+            waiter: Waiter::default(),
         };
         Ok((request, extras))
     }

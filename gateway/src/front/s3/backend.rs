@@ -60,7 +60,21 @@ impl RequestContext {
     ) -> Write<'a> {
         Write {
             origin: Origin::Client(self.actor()),
-            ..Write::new(bucket, key, op, change)
+            change,
+            ..self.upload_write(bucket, key, op)
+        }
+    }
+
+    /// A command that changes only a multipart upload, to which no rule of the bucket reacts.
+    pub(crate) fn upload_write<'a>(
+        &'a self,
+        bucket: &'a Bucket,
+        key: &'a str,
+        op: KeyOp,
+    ) -> Write<'a> {
+        Write {
+            waiter: Some(&self.extras.waiter),
+            ..Write::new(bucket, key, op, Change::Internal)
         }
     }
 

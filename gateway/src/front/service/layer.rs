@@ -32,6 +32,7 @@ use crate::front::service::metrics::Metrics;
 use crate::front::service::{Client, alive, notes};
 use crate::front::sts::{self, Sts};
 use crate::jobs::Pacer;
+use crate::store::Waiter;
 use crate::store::qos::Pass;
 
 /// Anonymous requests get one part in this many of the connection limit and of the XML budget.
@@ -315,6 +316,7 @@ impl Layer {
         exchange: &mut Exchange,
     ) -> S3Result<PreparedRequest> {
         let (backend, mut head) = (&self.0.backend, request.head);
+        let waiter = Waiter::new(request.call.as_ref(), &backend.env.clock);
         let operation = Operation::of(&head);
         exchange.operation = operation.as_ref().ok().map(|operation| operation.name);
         let (signed, payload) = authenticate(backend, &head).await?;
@@ -332,7 +334,7 @@ impl Layer {
         let (mut normalized, extras) = normalized.map_err(conceal)?;
         let mut context = RequestContext::new(operation, request.client, signed, extras);
         context.trail = exchange.trail.clone();
-        context.extras.connection = request.call.as_ref().map(Call::activity);
+        context.extras.waiter = waiter;
         context.span = tracing::debug_span!(
             "s3_request",
             id,

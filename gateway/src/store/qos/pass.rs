@@ -5,7 +5,6 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use enfilade_core::api::qos::{REQUEST_WORK, Resource};
-use enfilade_core::connections::Activity;
 use enfilade_core::env::Clock;
 
 use super::tenant::Tenant;
@@ -13,10 +12,6 @@ use super::tenant::Tenant;
 /// A request that has not begun after this long is refused. Clients commonly wait for a minute,
 /// and a read must begin within the short grace period of garbage (PROTOCOLS 20).
 pub(super) const WAIT_MAX: Duration = Duration::from_secs(20);
-
-/// A request that was delayed this long ends if its client has hung up. Without a delay, it must
-/// not: a client may close its sending direction, and still wait for the response.
-const DELAY_OF_DOUBT: Duration = Duration::from_millis(500);
 
 /// The bounds of a piece: the bytes of a body that are paid for at once. A large piece spares the
 /// data path the cost of a pause.
@@ -79,15 +74,13 @@ impl Drop for Seat<'_> {
     }
 }
 
-/// The reason why a request was refused.
+/// The reason why a request was not admitted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Throttled {
     #[error("The request waited too long for a limit or a share. Reduce the request rate")]
     TooLong,
     #[error("Too many requests are waiting for a limit or a share. Reduce the request rate")]
     TooMany,
-    #[error("The client closed the connection while the request waited for a limit or a share")]
-    Abandoned,
 }
 
 /// The tenants that a request is charged to. The default charges nobody, and costs nothing.
@@ -103,8 +96,6 @@ pub(super) struct Account {
     tenants: Vec<Arc<Tenant>>,
     /// The bytes that are paid for and not yet transferred.
     credit: AtomicU64,
-    /// The milliseconds for which the request has waited at gates.
-    delay_ms: AtomicU64,
     is_busy: AtomicBool,
 }
 
@@ -134,7 +125,6 @@ impl Pass {
             gates,
             tenants,
             credit: AtomicU64::new(0),
-            delay_ms: AtomicU64::new(0),
             is_busy: AtomicBool::new(false),
         };
         Self((!tenants.is_empty()).then(|| Arc::new(account(tenants))))
@@ -152,20 +142,6 @@ impl Pass {
         Box::pin(account.pay(1, len.min(account.piece()), true)).await?;
         account.count(1, 0);
         Ok(())
-    }
-
-    /// Checks that the client of a delayed request still waits for it. One that gave up may have
-    /// written the key again, and a late commit would replace that acknowledged write.
-    ///
-    /// # Errors
-    /// When the request was delayed, and its `client` has hung up.
-    pub(crate) fn require_client(&self, client: Option<&Activity>) -> Result<(), Throttled> {
-        let delay_ms = (self.0.as_ref()).map_or(0, |one| one.delay_ms.load(Ordering::Relaxed));
-        let is_in_doubt = Duration::from_millis(delay_ms) >= DELAY_OF_DOUBT;
-        match is_in_doubt && client.is_some_and(Activity::has_hung_up) {
-            true => Err(Throttled::Abandoned),
-            false => Ok(()),
-        }
     }
 
     /// Pays for the first piece of a read of `len` bytes, before the read takes any buffer.
@@ -334,7 +310,6 @@ impl Account {
                 clock.sleep(pause).await;
                 let slept = clock.now().saturating_sub(asleep);
                 tenant.metrics.delay.inc_by(slept.as_secs_f64());
-                (self.delay_ms).fetch_add(slept.as_millis() as u64, Ordering::Relaxed);
             }
             payment.passed += 1;
         }

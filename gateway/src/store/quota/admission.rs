@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use enfilade_core::api::Result;
 use enfilade_core::api::command::{Outcome, WriteRequest};
 use enfilade_core::api::root::Bucket;
+use enfilade_core::api::{IsAbandoned, Result};
 use tokio_util::sync::CancellationToken;
 
 use super::enforcer::Limit;
@@ -42,10 +42,15 @@ pub(crate) async fn write(
     bucket: &Bucket,
     added: (Addition, u64),
     command: WriteRequest,
+    is_abandoned: IsAbandoned,
 ) -> StoreResult<Outcome> {
     match Admission::new(store, (bucket, &command.key), added)? {
-        Some(admission) => admission.detach(|it| it.commit(command)).await,
-        None => Ok(store.metadata.write(command).await?),
+        Some(admission) => {
+            admission
+                .detach(|it| it.commit(command, is_abandoned))
+                .await
+        }
+        None => Ok(store.metadata.write_unless(command, is_abandoned).await?),
     }
 }
 
@@ -109,13 +114,23 @@ impl Admission {
         Ok(room)
     }
 
-    async fn commit(self: Box<Self>, command: WriteRequest) -> StoreResult<Outcome> {
+    async fn commit(
+        self: Box<Self>,
+        command: WriteRequest,
+        is_abandoned: IsAbandoned,
+    ) -> StoreResult<Outcome> {
         let mut reservations = Vec::new();
         for limit in &self.limits {
             let charge = Charge(&self, limit);
             reservations.push(self.verdict(limit, limit.meter.reserve(&charge)).await?);
         }
-        let outcome = self.store.metadata.write(command).await;
+        let ended = self.abandoned.clone();
+        let is_abandoned = Box::new(move || ended.is_cancelled() || is_abandoned());
+        let outcome = self
+            .store
+            .metadata
+            .write_unless(command, is_abandoned)
+            .await;
         drop(reservations);
         Ok(outcome?)
     }

@@ -21,7 +21,6 @@ use crate::front::s3::object::conditions::strong;
 use crate::front::s3::object::write::{Target, put_version};
 use crate::front::s3::sse::{self, CustomerKey};
 use crate::front::s3::{Backend, errors};
-use crate::store::{Change, Write};
 
 pub(crate) async fn upload(
     backend: &Backend,
@@ -62,7 +61,7 @@ pub(crate) async fn upload(
     let op = op.with(extensions);
     let write = match &open {
         Some((record, _)) => target.creation(op, &record.attributes.tags, opened),
-        None => Write::new(bucket, &input.key, op, Change::Internal),
+        None => context.upload_write(bucket, &input.key, op),
     };
     let reply = backend.apply(write).await?;
     let version_id = put_version(bucket, &reply);

@@ -28,8 +28,8 @@ use crate::front::s3::object::conditions::{Preconditions, timestamp};
 use crate::front::s3::object::write::Target;
 use crate::front::s3::sse::{self, Cipher, Mode};
 use crate::front::s3::{Backend, acl, errors, tagging};
+use crate::store::Write;
 use crate::store::quota::Addition;
-use crate::store::{Change, Write};
 
 /// The most parts of an upload, as in S3.
 pub(crate) const PARTS_MAX: usize = 10_000;
@@ -70,7 +70,7 @@ pub(crate) async fn create(
     };
     let write = Write {
         added: Some((Addition::Upload, 0)),
-        ..Write::new(bucket, &input.key, op.with(extensions), Change::Internal)
+        ..context.upload_write(bucket, &input.key, op.with(extensions))
     };
     backend.apply(write).await?;
     let algorithm = chosen.map(|(algorithm, _)| checksum::name(algorithm));
@@ -169,7 +169,7 @@ pub(crate) async fn abort(
     let upload = upload_id(&input.upload_id)?;
     find(backend, &ObjectKey::new(bucket.id, &input.key), upload).await?;
     let op = KeyOp::AbortUpload { upload };
-    let write = Write::new(bucket, &input.key, op, Change::Internal);
+    let write = context.upload_write(bucket, &input.key, op);
     backend.apply(write).await?;
     Ok(S3Response::new(AbortMultipartUploadOutput::default()))
 }

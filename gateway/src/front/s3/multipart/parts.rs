@@ -22,10 +22,10 @@ use crate::front::s3::object::write::Target;
 use crate::front::s3::quota::check_body;
 use crate::front::s3::sse::{self, Cipher, CustomerKey};
 use crate::front::s3::{Backend, acl, errors};
+use crate::store::Write;
 use crate::store::class::{self, Storage};
 use crate::store::object_io::StoredBlob;
 use crate::store::quota::Addition;
-use crate::store::{Change, Write};
 
 /// A part of an open upload that is about to be written.
 pub(crate) struct OpenPart<'a> {
@@ -126,7 +126,7 @@ impl<'a> OpenPart<'a> {
         let write = Write {
             request: Some(record.blob.id.into()),
             added: Some((self.addition(), stored.len)),
-            ..Write::new(target.bucket, target.key, op, Change::Internal)
+            ..target.context.upload_write(target.bucket, target.key, op)
         };
         backend.apply(write).await?;
         backend.path.committed(&record.blob);

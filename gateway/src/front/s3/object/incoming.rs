@@ -34,7 +34,7 @@ impl Destination<'_> {
     ///
     /// # Errors
     /// The S3 error for a body that is too long, too short, too slow, wrongly signed or not as
-    /// claimed; 503 when the cluster cannot store it, or the client has left during a QoS delay.
+    /// claimed; 503 when the cluster cannot store it.
     pub(crate) async fn receive(
         &self,
         backend: &Backend,
@@ -63,7 +63,6 @@ impl Destination<'_> {
             stored.digests.asked = Some((ChecksumAlgorithm::Sha256, digest.to_vec()));
         }
         claims.verify(&stored, extras.trailers.as_ref())?;
-        extras.pass.require_client(extras.connection.as_ref())?;
         Ok(stored)
     }
 
