@@ -134,7 +134,8 @@ async fn read_member(
     record: &ObjectRecord,
 ) -> Result<Option<(ReadStream, Arc<Members>)>, JobError> {
     let (store, len) = (version.task.store(), record.stored_len());
-    let copy = first_copy(store, record).filter(|copy| copy.state == CopyState::Verified);
+    // An empty version needs no download, so nothing has restored its pack from an archive.
+    let copy = first_copy(store, record).filter(|it| it.state == CopyState::Verified && len > 0);
     let Some((copy, (pack, slot))) = copy
         .as_ref()
         .and_then(|it| Some((it, pack::member(&it.name)?)))

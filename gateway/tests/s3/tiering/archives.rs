@@ -77,6 +77,23 @@ async fn an_archive_is_audited_and_recovered_offline_and_recalled_through_a_cras
 }
 
 #[tokio::test(start_paused = true)]
+async fn empty_members_of_an_archived_pack_are_recalled_without_a_restore() {
+    for checksums in [true, false] {
+        let cloud = Cloud::start(checksums, ARCHIVE).await;
+        cloud.fill(&[0, 0]).await;
+        cloud.fixture.run(Migrate, CLOUD).await;
+        assert_eq!(cloud.objects("/data").len(), 1);
+
+        let job = cloud.submit(Recall).await;
+        let done = cloud.job_until(job, |job| job.state.has_ended() || job.waiting > 0);
+        let done = done.await;
+        assert_eq!((done.objects, done.waiting, done.failed), (2, 0, 0));
+        assert_eq!(cloud.tier.finish_restores(), 0);
+        assert!(cloud.is_intact(0, 0).await);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_recovery_needs_no_restore() {
     let cloud = Cloud::start(true, ARCHIVE).await;
     cloud.fill(&LENS[..2]).await;
