@@ -216,7 +216,7 @@ fn plan_for<V: Borrow<Volume>>(
     let before = Snapshot::of(&sites, &table, &used, true);
 
     let mut state = State::new(&sites, &goal, table, used.clone());
-    let undone = passes::must_go(&mut state, aim == Aim::QuickRepair);
+    let mut undone = passes::must_go(&mut state, aim == Aim::QuickRepair);
     let bound_bytes = match aim == Aim::QuickRepair && undone.rebuilt > 0 {
         true => state.moved(),
         false => balance(&mut state, &used, input.seed),
@@ -224,8 +224,15 @@ fn plan_for<V: Borrow<Volume>>(
 
     let mut moves = moves::of(&sites, &state.table);
     let planned = state.moved();
-    deadlock::drop_cycles(&mut state, &used, &mut moves);
-    let bound_bytes = bound_bytes.saturating_sub(planned - state.moved());
+    let bound_bytes = if deadlock::drop_cycles(&mut state, &used, &mut moves) {
+        bound_bytes.saturating_sub(planned - state.moved())
+    } else {
+        // A rebuild or a drain has counted on a dropped move. Balance is left to the next plan.
+        state = State::new(&sites, &goal, state.table.unmoved(), used);
+        undone = passes::must_go(&mut state, aim == Aim::QuickRepair);
+        moves = moves::of(&sites, &state.table);
+        state.moved()
+    };
     let moves: Vec<Move> = moves.into_iter().map(|(_, step)| step).collect();
 
     let unmet_bytes = state.unmet();

@@ -8,8 +8,12 @@ use super::state::{MOVE_LIMIT_PERCENT, State};
 use super::{Move, Reason};
 
 /// Removes from `moves`, and undoes in `state`, the optional moves that may never find room.
-/// `before` is the bytes on each drive before the plan.
-pub(super) fn drop_cycles(state: &mut State<'_>, before: &[u64], moves: &mut Vec<(usize, Move)>) {
+/// `before` is the bytes on each drive before the plan. Returns whether the others all find room.
+pub(super) fn drop_cycles(
+    state: &mut State<'_>,
+    before: &[u64],
+    moves: &mut Vec<(usize, Move)>,
+) -> bool {
     let sites = state.sites;
     let free = |drive| {
         i128::from(sites.room(drive, MOVE_LIMIT_PERCENT)) - i128::from(before[drive as usize])
@@ -36,6 +40,7 @@ pub(super) fn drop_cycles(state: &mut State<'_>, before: &[u64], moves: &mut Vec
             }
         }
     }
+    let mut have_room = true;
     moves.retain(|(volume, step)| {
         let (from, to) = ends(step);
         let left = room[to as usize] - i128::from(step.bytes);
@@ -43,7 +48,9 @@ pub(super) fn drop_cycles(state: &mut State<'_>, before: &[u64], moves: &mut Vec
             change(state, *volume, to, from);
             return false;
         }
+        have_room &= left >= 0;
         room[to as usize] = left;
         true
     });
+    have_room
 }

@@ -28,6 +28,12 @@ pub(crate) struct Table {
 }
 
 impl Table {
+    /// The table as it was before any move.
+    pub(crate) fn unmoved(mut self) -> Self {
+        self.members.clone_from(&self.origin);
+        self
+    }
+
     /// Builds the table from all volumes that are not retired.
     pub(crate) fn new<V: Borrow<Volume>>(
         sites: &Sites,

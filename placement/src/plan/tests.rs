@@ -21,7 +21,8 @@ fn settle(world: &mut World, what: &str) -> Summary {
     settle_unless(world, what, |_, _| false)
 }
 
-/// Like [`settle`]. A plan that `is_restricted` need not reach the targets or be near its bound.
+/// Like [`settle`]. A plan that `is_restricted` need not reach the targets or be near its bound,
+/// and may leave a member vacant if no drive has room for it.
 fn settle_unless(
     world: &mut World,
     what: &str,
@@ -33,10 +34,10 @@ fn settle_unless(
         let summary = plan.summary;
         let what = format!("{what}, plan {round}: {summary:?}");
         assert_eq!(summary.overflow_bytes, 0, "{what}");
-        assert_eq!(summary.unplaced, 0, "{what}");
         let (moved, bound) = (summary.moved_bytes, summary.bound_bytes);
         assert!(bound <= moved, "{what}");
         let is_ideal = summary.unmet_bytes == 0 && moved * 100 <= bound * 105;
+        let is_ideal = is_ideal && summary.unplaced == 0;
         assert!(is_ideal || is_restricted(world, &plan), "{what}");
         redundancy_never_falls(world, &plan);
         every_move_finds_room(world, &plan);
@@ -45,7 +46,8 @@ fn settle_unless(
         if plan.moves.is_empty() {
             break;
         }
-        assert!(round < 4, "{what}");
+        // Full drives take only as many shards as the previous plan has removed.
+        assert!(round < if is_ideal { 4 } else { 8 }, "{what}");
         if round > 1 {
             let moved_bytes = first.moved_bytes + moved;
             sum = Some(Summary {
@@ -56,9 +58,22 @@ fn settle_unless(
     }
     let lost = world.volumes.values();
     let lost = lost.filter(|v| !missing_members(&world.topology, v).is_empty());
-    assert_eq!(lost.count(), 0, "{what}");
+    assert_eq!(lost.filter(|v| has_room(world, v)).count(), 0, "{what}");
     world.forget_empty();
     sum.unwrap()
+}
+
+/// Whether a drive without a member of the volume can take one.
+fn has_room(world: &World, volume: &Volume) -> bool {
+    let mut drives = world.topology.drives.values();
+    drives.any(|drive| {
+        let held = world.volumes.values();
+        let held = held.filter(|other| other.member_of(drive.id).is_some());
+        let used: u64 = held.map(|other| other.bytes).sum();
+        world.topology.is_present(drive.id)
+            && volume.member_of(drive.id).is_none()
+            && used + volume.bytes <= drive.capacity / 100 * MOVE_LIMIT_PERCENT
+    })
 }
 
 /// In whatever order moves are made, and however many: each volume is on as many drives as before
@@ -437,6 +452,13 @@ fn growth_to_many_enclosures_stays_within_the_bound() {
         None => 4 * SHARD,
     };
     growth(profile(4, 2), 200, 1, 12, shard);
+}
+
+#[test]
+fn growth_that_fills_the_small_drives_settles() {
+    for (k, chains, seed) in [(9, 1, 443), (11, 1, 443), (8, 3, 869), (4, 1, 790)] {
+        growth(profile(k, 4), 6, chains, seed, SHARD);
+    }
 }
 
 proptest! {
