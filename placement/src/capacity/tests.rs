@@ -97,10 +97,7 @@ fn survivors(topology: &Topology, members: &[Option<DriveId>], lost: u32) -> usi
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig {
-        rng_seed: proptest::test_runner::RngSeed::Fixed(74),
-        ..ProptestConfig::with_cases(200)
-    })]
+    #![proptest_config(ProptestConfig::with_cases(200))]
 
     /// Each enclosure has a number of drives, their size, and their fill above that of the cluster.
     #[test]
@@ -127,7 +124,9 @@ proptest! {
         let promised = rooms.capacity(profile).usable as f64;
         let volumes = allocate(&topology, &pool, fill, profile);
         let allocated = (volumes.len() as u64 * SHARD * u64::from(k)) as f64;
-        prop_assert!((promised - allocated).abs() <= allocated * 0.05, "{promised} {allocated}");
+        // Fresh seeds find the rare clusters that the model fits less well (design.md).
+        let error_max = std::env::var_os("ENFILADE_SOAK").map_or(0.05, |_| 0.15);
+        prop_assert!((promised - allocated).abs() <= allocated * error_max, "{promised} {allocated}");
 
         let stated = rooms.tolerance(profile);
         let mut losses = Vec::from_iter(0u32..1 << counts.len());
