@@ -225,7 +225,8 @@ proptest! {
             prop_oneof![0..20_usize, 900..1100_usize, 16_380..16_390_usize, 0..400_000_usize],
             0..8,
         ),
-        capacity in prop_oneof![3..100_usize, 10_000..300_000_usize],
+        // A handshake needs 6 bytes: the client sends ChangeCipherSpec while the server writes.
+        capacity in prop_oneof![6..100_usize, 10_000..300_000_usize],
         piece in prop_oneof![50..100_usize, 16_380..16_390_usize, 20_000..600_000_usize],
     ) {
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
