@@ -24,9 +24,9 @@ use crate::world::{Host, files, machine};
 /// A restore has all writes that are older: two rounds of saving, and one for a new base.
 const UNSAVED_MAX: Duration = Duration::from_secs(15);
 
-/// The time that a verdict reports is at most this old, since idle groups save less often. Damaged
-/// replicas can confirm only an earlier one for a group that lacks writes, or has one intact
-/// replica: a single clock is not believed over another.
+/// The time that a verdict reports is at most this old, since idle groups save less often. It is
+/// earlier for a group that lacks writes, or whose intact replicas do not outnumber its damaged and
+/// former ones: a minority of clocks is not believed over the others.
 const REPORTED_MAX: Duration = Duration::from_secs(45);
 
 /// An object of this size has a blob, which proves its write once the drives have its mark.
@@ -126,7 +126,7 @@ impl Scenario {
 
     /// Removes the stores, takes up to m enclosures away, and damages the files of others. Each
     /// group keeps the files of one replica. Returns the root group's, the enclosures that are
-    /// gone, and whether a group has one intact replica beside a damaged one.
+    /// gone, and whether half of those with a group's files are damaged or former replicas.
     fn destroy(&self, groups: &[Value]) -> Result<(Host, Vec<Host>, bool)> {
         let mut hosts = self.enclosures.borrow().clone();
         hosts.shuffle(&mut *self.dice());
@@ -155,9 +155,12 @@ impl Scenario {
         let what =
             format_args!("{gone:?} are gone, {intact:?} intact, and {survivor:?} has a store");
         self.occur(Item::Disaster, what);
-        let is_damaged = voters.iter().any(|voters| {
-            let count = |hosts: &[Host]| voters.iter().filter(|it| hosts.contains(it)).count();
-            count(&intact) == 1 && count(&gone) + 1 < voters.len()
+        let is_damaged = groups.iter().zip(&voters).any(|(group, voters)| {
+            let mut witnesses = self.enclosures.borrow().clone();
+            witnesses.retain(|host| voters.contains(host) || self.has_changes(*host, group));
+            witnesses.retain(|host| !gone.contains(host));
+            let is_current = |host: &&Host| voters.contains(host) && intact.contains(host);
+            2 * witnesses.iter().filter(is_current).count() <= witnesses.len()
         });
         let first = intact.into_iter().find(|host| voters[0].contains(host));
         Ok((
@@ -165,6 +168,19 @@ impl Scenario {
             gone,
             is_damaged,
         ))
+    }
+
+    /// Whether an enclosure has saved changes of a group. A former replica keeps them for a time.
+    fn has_changes(&self, host: Host, group: &Value) -> bool {
+        let drives = &self.world.process(host).drives;
+        let changes = drives
+            .iter()
+            .map(|it| it.folder.join("meta-backups/changes"));
+        let incarnations = Vec::from_iter(changes.flat_map(fs::read_dir).flatten().flatten());
+        let number = |entry: &fs::DirEntry| entry.file_name().to_str()?.parse::<u64>().ok();
+        let newest = incarnations.iter().filter_map(number).max();
+        let mut current = incarnations.iter().filter(|entry| number(entry) == newest);
+        current.any(|entry| entry.path().join(group["id"].to_string()).is_dir())
     }
 
     fn damage_files(&self, folder: &std::path::Path) -> Result<()> {

@@ -272,8 +272,12 @@ impl Scenario {
                 self.idle(jump).await;
             }
         }
-        // With short pages, a long queue outlasts the polls. It is followed while it moves.
-        let minutes = ((deadline - jumped).as_secs() / 60).min(60);
+        // With short pages, a long queue outlasts the polls. It is followed while it moves, for a
+        // whole hour, because no work is done while time jumps.
+        let minutes = match self.plan.has(Item::ShortPages) {
+            true => 60,
+            false => ((deadline - jumped).as_secs() / 60).min(60),
+        };
         let mut last = self.within(60, &check).await;
         for _ in 1..minutes {
             let Some(before) = last.as_ref().err().map(|error| format!("{error:#}")) else {
