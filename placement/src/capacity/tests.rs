@@ -126,7 +126,8 @@ proptest! {
         let allocated = (volumes.len() as u64 * SHARD * u64::from(k)) as f64;
         // Fresh seeds find the rare clusters that the model fits less well (design.md).
         let error_max = std::env::var_os("ENFILADE_SOAK").map_or(0.05, |_| 0.15);
-        prop_assert!((promised - allocated).abs() <= allocated * error_max, "{promised} {allocated}");
+        let error = (promised - allocated).abs();
+        prop_assert!(error <= allocated * error_max, "{promised} {allocated}");
 
         let stated = rooms.tolerance(profile);
         let mut losses = Vec::from_iter(0u32..1 << counts.len());
