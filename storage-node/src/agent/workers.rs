@@ -125,5 +125,6 @@ pub(super) fn start_for_engine(context: &Arc<Context>, engine: &Arc<Engine>) -> 
     workers.spawn("compaction", on(engine, maintenance::compact));
     workers.spawn("scrub", on(engine, maintenance::scrub));
     workers.spawn("reference_check", on(engine, gc::references::check));
+    workers.spawn("corrupt_garbage", on(engine, gc::references::check_corrupt));
     workers
 }

@@ -1,9 +1,10 @@
-//! The periodic reference check of every shard (PROTOCOLS 20). It deletes dead blobs whose garbage
-//! entry was lost for any reason.
+//! Schedules the reference checks of a drive's shards (PROTOCOLS 20). They delete dead blobs whose
+//! garbage entry was lost for any reason.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use crate::agent::verify::faults;
 use crate::agent::{Context, moves};
 use crate::engine::{Engine, ShardKey};
 
@@ -39,14 +40,35 @@ pub(crate) async fn check(context: Arc<Context>, engine: Weak<Engine>) {
             None => keys[usize::try_from(env.random.next_u64()).unwrap_or(0) % keys.len()],
         };
         after = Some(key);
-        let check = async {
-            let work = moves::refer(&context, &engine, key);
-            if let Some(Err(error)) = context.while_served(&engine, work).await {
-                tracing::debug!(drive = %engine.id(), ?key, %error, "reference check failed");
-            }
-        };
-        context.unless_stopped(check).await;
+        check_shard(&context, &engine, key).await;
     }
+}
+
+/// Checks a shard out of turn if it has a dead blob with corrupt fragments. A blob that reappears
+/// after an index rebuild has holes, and would block the compaction of a full drive (PROTOCOLS 15).
+pub(crate) async fn check_corrupt(context: Arc<Context>, engine: Weak<Engine>) {
+    let interval = context.node.host().settings.orphan_interval;
+    while context.pause(interval).await {
+        let Some(engine) = engine.upgrade().filter(|e| e.failure().is_none()) else {
+            return;
+        };
+        if context.keeps_unnamed() {
+            continue;
+        }
+        for key in faults::shards_with_dead(&context, &engine).await {
+            check_shard(&context, &engine, key).await;
+        }
+    }
+}
+
+async fn check_shard(context: &Context, engine: &Arc<Engine>, key: ShardKey) {
+    let check = async {
+        let work = moves::refer(context, engine, key);
+        if let Some(Err(error)) = context.while_served(engine, work).await {
+            tracing::debug!(drive = %engine.id(), ?key, %error, "reference check failed");
+        }
+    };
+    context.unless_stopped(check).await;
 }
 
 /// When the next of `count` shards is due. Time lost to slow checks or to a suspended host is made

@@ -13,7 +13,7 @@ use enfilade_core::api::record::{Blob, Layout};
 use enfilade_core::api::root::{LedgerRange, RootCommand};
 use enfilade_core::testing::until;
 
-use super::ward::{UNIT, Ward, root};
+use super::ward::{self, UNIT, Ward, root};
 use super::*;
 use crate::api::Cause;
 use crate::api::read::FragmentFault;
@@ -157,6 +157,43 @@ async fn what_nothing_references_is_no_entry_until_it_is_committed() {
     .await;
     assert_eq!(ward.read(0, blob.id, 1).await.unwrap(), members[0][1]);
     ward.until_clear().await;
+    ward.stop().await;
+}
+
+/// PROTOCOLS 20.
+#[tokio::test(start_paused = true)]
+async fn a_corrupt_dead_blob_does_not_wait_for_the_period_of_the_reference_check() {
+    let mut ward = Ward::new().await;
+    let station = ward.stations.remove(&1).unwrap();
+    station.agent.shutdown().await;
+    ward.nodes.remove(EnclosureId::new(1));
+    drop(station.node);
+    let settings = Settings {
+        reference_period: Settings::default().reference_period,
+        ..ward::settings()
+    };
+    let nodes = (&ward.nodes, Arc::new(ward.nodes.clone()) as _);
+    let station = ward::open_with(&ward.metadata, nodes, 1, station.drive, settings).await;
+    ward.stations.insert(1, station);
+
+    let (engine, key) = (ward.engine(0), ward.key(0));
+    let (dead, _) = ward.write(81, 2 * 8192, Layout::Full).await;
+    let (uploading, _) = ward.write(82, 2 * 8192, Layout::Full).await;
+    let (live, members) = ward.write(83, 2 * 8192, Layout::Full).await;
+    ward.commit(&live).await;
+    engine.mark(key, vec![dead.id, live.id]).await.unwrap();
+    for blob in [&dead, &uploading, &live] {
+        ward.rot(0, blob.id, 1);
+        assert_eq!(ward.read(0, blob.id, 1).await, Err(FragmentFault::Corrupt));
+    }
+    let stripes = async |blob: &Blob| engine.stripes(key, blob.id).await.unwrap();
+    until("it is dropped", || async {
+        stripes(&dead).await.is_empty()
+    })
+    .await;
+    ward.until_clear().await;
+    assert_eq!(stripes(&uploading).await, [(0, 1)]);
+    assert_eq!(ward.read(0, live.id, 1).await.unwrap(), members[0][1]);
     ward.stop().await;
 }
 

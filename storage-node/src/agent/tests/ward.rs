@@ -394,8 +394,18 @@ pub(super) async fn open_among(
     number: u32,
     drive: MemoryDrive,
 ) -> Station {
+    open_with(metadata, (nodes, others), number, drive, settings()).await
+}
+
+pub(super) async fn open_with(
+    metadata: &Arc<MemoryMetadata>,
+    (nodes, others): (&LocalNodes, Arc<dyn Nodes>),
+    number: u32,
+    drive: MemoryDrive,
+    settings: Settings,
+) -> Station {
     pace();
-    let host = Host::new(Env::seeded(u64::from(number)), settings());
+    let host = Host::new(Env::seeded(u64::from(number)), settings);
     let identity = Identity {
         enclosure: EnclosureId::new(number),
         ..identity()

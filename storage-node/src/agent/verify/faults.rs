@@ -195,6 +195,25 @@ async fn is_aside(context: &Context, engine: &Arc<Engine>, key: ShardKey, blob: 
     }
 }
 
+/// The shards of a drive that hold a quarantined blob with a commit mark.
+pub(crate) async fn shards_with_dead(
+    context: &Context,
+    engine: &Arc<Engine>,
+) -> BTreeSet<ShardKey> {
+    let blobs = context.ledger.aside().blobs.clone();
+    let mut shards = BTreeSet::new();
+    for (drive, key, blob) in blobs {
+        if drive == engine.id()
+            && !shards.contains(&key)
+            && let Ok(Some(held)) = held(engine, key, blob).await
+            && held.committed
+        {
+            shards.insert(key);
+        }
+    }
+    shards
+}
+
 async fn held(
     engine: &Arc<Engine>,
     key: ShardKey,
