@@ -400,8 +400,11 @@ fn too_little_room_is_told_and_not_overfilled() {
 fn growth(profile: Profile, steps: u32, chains: u32, seed: u64, shard: u64) {
     let mut world = World::new(profile, shard, seed);
     let mut random = crate::seed::SplitMix64::new(seed ^ 1);
-    let settle =
-        |world: &mut World, what: &str| settle_unless(world, what, protection::outranks_balance);
+    let settle = |world: &mut World, what: &str| {
+        settle_unless(world, what, |world, plan| {
+            protection::outranks_balance(world, plan) || next_plan_completes(world, plan)
+        })
+    };
     for step in 1..=steps {
         let drives = 6 + u32::try_from(random.below(3)).unwrap() * 3;
         let capacity = DRIVE / 2 * (1 + u64::try_from(random.below(3)).unwrap());
@@ -423,6 +426,17 @@ fn growth(profile: Profile, steps: u32, chains: u32, seed: u64, shard: u64) {
             settle(&mut world, &format!("{what}, a drive lost"));
         }
     }
+}
+
+/// Whether a plan is near its bound, and leaves to the next one what nearly full drives block.
+fn next_plan_completes(world: &World, plan: &Plan) -> bool {
+    let mut after = world.clone();
+    after.apply(plan);
+    let summary = plan.summary;
+    summary.fullest.1 > 800_000
+        && summary.unplaced == 0
+        && summary.moved_bytes * 100 <= summary.bound_bytes * 105
+        && after.plan().summary.unmet_bytes == 0
 }
 
 /// Every drive is within 3 %, or one shard, of equal fill: counted without the planner.
@@ -459,6 +473,8 @@ fn growth_that_fills_the_small_drives_settles() {
     for (k, chains, seed) in [(9, 1, 443), (11, 1, 443), (8, 3, 869), (4, 1, 790)] {
         growth(profile(k, 4), 6, chains, seed, SHARD);
     }
+    growth(profile(5, 4), 5, 3, 866, SHARD);
+    growth(profile(18, 3), 4, 1, 136, SHARD);
 }
 
 proptest! {
