@@ -60,6 +60,14 @@ async fn newer_blobs() -> Result<String> {
     }
 }
 
+/// The host on which the verdict advises to repeat a restore.
+async fn advised_host() -> Result<Option<Host>> {
+    let state = ADMIN.get("restore").await?;
+    let advice = state["verdict"]["advice"].as_str().unwrap_or_default();
+    let named = (advice.strip_prefix("enclosure ")).and_then(|rest| rest.split_once(" holds"));
+    Ok(named.map(|(id, _)| id.parse()).transpose()?.map(Host))
+}
+
 impl Scenario {
     /// Backs up, moves data until its old places are freed, and restores. Clients change nothing in
     /// between, so the model holds throughout (PROTOCOLS 9).
@@ -97,7 +105,19 @@ impl Scenario {
         }
         self.start_restored(first, &hosts).await?;
         let finish = async || ADMIN.post("restore/finish", json!({})).await;
-        let finished = match self.until("the restore can be finished", finish).await {
+        let mut finished = self.until("the restore can be finished", finish).await;
+        // A job may have written a document that only another replica had time to save.
+        if finished.is_err()
+            && rolls_forward.is_some()
+            && let Some(newer) = advised_host().await?
+        {
+            join_all(hosts.iter().map(|host| self.world.power_off(*host))).await;
+            self.say(format_args!("the restore is repeated on {newer}"));
+            self.roll_forward(newer).await?;
+            self.start_restored(newer, &hosts).await?;
+            finished = self.until("the restore can be finished", finish).await;
+        }
+        let finished = match finished {
             Ok(finished) => finished,
             Err(error) => return Err(error.context(newer_blobs().await?)),
         };
