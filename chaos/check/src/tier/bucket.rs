@@ -174,7 +174,7 @@ impl Bucket {
         response
     }
 
-    fn delete(&mut self, key: &str) {
+    pub(super) fn delete(&mut self, key: &str) {
         self.changes += 1;
         self.objects.remove(key);
     }

@@ -150,6 +150,11 @@ impl Tier {
         self.state.lock().bucket.names()
     }
 
+    /// Deletes an object, as the owner of the bucket would.
+    pub fn delete(&self, name: &str) {
+        self.state.lock().bucket.delete(name);
+    }
+
     /// The number of uploads and deletions that have been applied.
     pub fn changes(&self) -> u64 {
         self.state.lock().bucket.changes

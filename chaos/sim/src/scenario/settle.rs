@@ -235,7 +235,12 @@ impl Scenario {
             };
             let jobs = self.until("a tier can be audited", audit).await?;
             has_succeeded(&self.await_job(admin, &jobs["copies"]).await?)?;
-            let sweep = self.await_job(admin, &jobs["unreferenced"]).await?;
+            let mut sweep = self.await_job(admin, &jobs["unreferenced"]).await?;
+            if self.delete_abandoned_packs(tier, &sweep) {
+                let jobs = self.until("a tier can be audited", audit).await?;
+                has_succeeded(&self.await_job(admin, &jobs["copies"]).await?)?;
+                sweep = self.await_job(admin, &jobs["unreferenced"]).await?;
+            }
             self.agenda.borrow_mut().sweep_notes += &sweep["notes"].to_string();
             // A version that expired between a restore and the claim keeps its copy (PROTOCOLS 9).
             let mut notes = sweep["notes"].as_array().into_iter().flatten();
@@ -248,6 +253,23 @@ impl Scenario {
             }
         }
         Ok(())
+    }
+
+    /// Deletes the corrupted uploads that a sweep leaves to the operator. Returns whether it named
+    /// any.
+    fn delete_abandoned_packs(&self, tier: &str, sweep: &Value) -> bool {
+        let mut stores = TIERS.iter().zip(&self.tiers);
+        let Some((_, store)) = stores.find(|(name, _)| **name == tier) else {
+            return false;
+        };
+        let notes = sweep["notes"].to_string();
+        let mut names = store.names();
+        names.retain(|name| notes.contains(&format!("{name} has no valid table, and its pack")));
+        for name in &names {
+            self.say(format_args!("the operator deletes {name}"));
+            store.delete(name);
+        }
+        !names.is_empty()
     }
 
     /// The names on a tier, except the inherited copies that an audit has kept and reported.

@@ -275,8 +275,16 @@ pub(super) async fn table_of(
 ) -> Result<Option<Table>, TierError> {
     match insist(|| Part::Index.table(tier_store, pack)).await {
         first @ (Ok(None) | Err(TierError::Damaged(_))) => {
-            let data = insist(|| Part::Data.table(tier_store, pack)).await?;
-            data.map_or(first, |table| Ok(Some(table)))
+            match insist(|| Part::Data.table(tier_store, pack)).await {
+                // A corrupted upload was abandoned, but nothing on the tier proves that.
+                Err(TierError::Damaged(cause)) if first.is_ok() => {
+                    Err(TierError::Damaged(format!(
+                        "{cause}, and its pack has no index; if audits a day apart report nothing \
+                     else, no version needs that object: delete it on the tier"
+                    )))
+                }
+                data => data?.map_or(first, |table| Ok(Some(table))),
+            }
         }
         result => result,
     }

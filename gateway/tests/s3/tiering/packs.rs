@@ -177,6 +177,31 @@ async fn an_interrupted_deletion_of_a_pack_ends_before_the_daily_repack() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_pack_whose_members_are_unknown_is_kept_and_left_to_the_operator() {
+    let cloud = Cloud::start(true, None).await;
+    cloud.fill(&[9000; 2]).await;
+    cloud.fixture.run(Migrate, CLOUD).await;
+    let (data, index) = (&cloud.objects("/data")[0], &cloud.objects("/index")[0]);
+    cloud.tier.corrupt(data, 20);
+    cloud.store().delete(index).await.unwrap();
+    assert_eq!(cloud.audit(false).await, (2, 1));
+    delete(&cloud, 0).await;
+    delete(&cloud, 1).await;
+    let is_marked = || cloud.tier.names().iter().any(|it| it.starts_with("erase/"));
+    cloud
+        .pass_until("a member is marked", KEEP, is_marked)
+        .await;
+
+    let (tier, repair) = (CLOUD, true);
+    let sweep = finished(&cloud.fixture.cluster, JobSpec::Sweep { tier, repair }).await;
+    let notes = sweep.notes.concat();
+    assert!(notes.contains(data) && notes.ends_with("delete it on the tier"));
+    assert_eq!(&cloud.objects("/data")[0], data);
+    cloud.store().delete(data).await.unwrap();
+    assert_eq!(cloud.audit(true).await, (0, 0));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_repack_that_stops_halfway_leaves_every_member_readable() {
     let cloud = Cloud::start(false, None).await;
     cloud.fill(&[9000; 2]).await;
