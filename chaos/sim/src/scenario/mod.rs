@@ -185,6 +185,7 @@ impl Scenario {
         self.audit(Host::GATEWAY).await?;
         self.check_replicas().await?;
         self.fail_over().await?;
+        self.reveal_bad_sectors().await?;
         self.restore().await?;
         self.restore_under_fire().await?;
         self.check_redundancy().await?;

@@ -69,6 +69,27 @@ async fn advised_host() -> Result<Option<Host>> {
 }
 
 impl Scenario {
+    /// Reopens the drives with bad sectors, and replaces those that stay closed (PROTOCOLS 22).
+    /// Otherwise they would fail in the restart of a restore, as one fault too many.
+    pub(super) async fn reveal_bad_sectors(&self) -> Result<()> {
+        if !self.plan.has(Item::CorruptDrive) || !self.plan.restores() {
+            return Ok(());
+        }
+        let victims = self.agenda.borrow().victims.clone();
+        let mut hosts = self.enclosures.borrow().clone();
+        hosts.retain(|host| {
+            let drives = &self.world.process(*host).drives;
+            (drives.iter()).any(|drive| victims.iter().any(|it| it.id == drive.id))
+        });
+        for host in hosts {
+            self.world.stop(host).await;
+            self.world.start(host).await;
+            self.wait(8).await;
+            self.rest().await?;
+        }
+        Ok(())
+    }
+
     /// Backs up, moves data until its old places are freed, and restores. Clients change nothing in
     /// between, so the model holds throughout (PROTOCOLS 9).
     pub(super) async fn restore(&self) -> Result<()> {
