@@ -99,6 +99,11 @@ impl Cluster {
 
     /// Starts it again on its folder.
     pub(crate) async fn up(&mut self) {
+        self.up_with_log(Stdio::inherit()).await;
+    }
+
+    /// Like [`Self::up`], with another destination for the logs of all its processes.
+    pub(crate) async fn up_with_log(&mut self, log: Stdio) {
         assert!(self.parent.is_none(), "it runs");
         let data = self.data();
         let mut command = program(&["up", "--s3", "127.0.0.1:0", "--admin", "127.0.0.1:0"]);
@@ -106,7 +111,8 @@ impl Cluster {
             .arg("--data")
             .arg(&data)
             .args(&self.flags)
-            .stdout(Stdio::piped());
+            .stdout(Stdio::piped())
+            .stderr(log);
         let mut child = command.spawn().unwrap();
         let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
         let ready = async {

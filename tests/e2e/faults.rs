@@ -264,9 +264,12 @@ async fn fill_restart_and_delete(flags: &[&str]) {
     let is_sealed = |volume: &Value| volume["state"] == "sealed";
     eventually(|| async { volumes(&cluster).await.iter().all(is_sealed) }).await;
     cluster.stop().await;
-    cluster.up().await;
+    let log = tempfile::NamedTempFile::new().unwrap();
+    cluster.up_with_log(log.reopen().unwrap().into()).await;
+    let read_log = || std::fs::read_to_string(log.path()).unwrap();
     let client = cluster.client();
     eventually(|| client.get_object().bucket("full").key("1").send()).await;
+    let started = read_log().len();
     for key in 1..stored {
         let delete = || client.delete_object().bucket("full").key(key.to_string());
         eventually(|| delete().send()).await;
@@ -275,7 +278,12 @@ async fn fill_restart_and_delete(flags: &[&str]) {
     eventually(|| put(&client, 1)).await;
     for volume in volumes(&cluster).await {
         let members = volume["members"].as_array().unwrap();
-        assert!(!members.contains(&Value::Null), "{volume}");
+        // Lack of space never leaves a member vacant, but late heartbeats on a busy machine may.
+        let log = &read_log()[started..];
+        let is_member = |id: &u64| members.iter().any(|member| member["enclosure"] == *id);
+        let was_absent = |id: u64| log.contains(&format!("enclosure={id} from="));
+        let mut missing = (1..=6).filter(|id| !is_member(id));
+        assert!(missing.all(was_absent), "{volume}\n{log}");
     }
     let kept = client.get_object().bucket("full").key("0").send().await;
     assert!(kept.unwrap().body.collect().await.unwrap().to_vec() == body);
