@@ -60,8 +60,9 @@ async fn compact_what_pays(engine: &Arc<Engine>) -> u32 {
 }
 
 /// Overwrites blobs of one size at random; the most room, as the file system counts it, that the
-/// logs took for each live byte, successors included, once the load was steady.
-async fn amplification(len: usize, blobs: u64, writes: u64) -> f64 {
+/// logs took for each live byte, successors included, once the load was steady. Compaction follows
+/// the drive's fill, so that is set to `fill_percent` and not left to the machine's disk.
+async fn amplification(len: usize, blobs: u64, writes: u64, fill_percent: u64) -> f64 {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("drive");
     let superblock = Superblock {
@@ -76,7 +77,9 @@ async fn amplification(len: usize, blobs: u64, writes: u64) -> f64 {
     let drive = Arc::new(FileDrive::format(&path, &superblock).unwrap());
     let host = Host::new(Env::seeded(7), Settings::default());
     let index = Arc::new(MemoryIndex::default());
-    let engine = Engine::open_with(&host, drive, DRIVE, None, index).unwrap();
+    let live = blobs * len as u64;
+    let engine = Engine::open_with(&host, drive, DRIVE, Some(32 * live), index).unwrap();
+    engine.set_backup_bytes(engine.fill().unwrap().capacity * fill_percent / 100 - live);
     let shard = |blob: u64| key(blob % SHARDS + 1, 0);
     let mut held: Vec<u64> = Vec::new();
     let (mut next, mut random, mut worst) = (0u64, 1u64, 0f64);
@@ -117,7 +120,7 @@ async fn amplification(len: usize, blobs: u64, writes: u64) -> f64 {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_steady_overwrite_load_takes_less_than_1_3_times_what_is_live() {
+async fn a_steady_overwrite_load_takes_less_than_1_3_times_what_is_live_on_a_filling_drive() {
     let soak = if std::env::var_os("ENFILADE_SOAK").is_some() {
         10
     } else {
@@ -128,10 +131,18 @@ async fn a_steady_overwrite_load_takes_less_than_1_3_times_what_is_live() {
         (65_536, 512, 2048),
         (1 << 20, 64, 256),
     ] {
-        let worst = amplification(len, blobs, writes * soak).await;
+        let worst = amplification(len, blobs, writes * soak, 80).await;
         println!("{len} bytes: {worst:.3}");
         assert!(worst < 1.3, "{worst} for fragments of {len} bytes");
     }
+}
+
+/// PROTOCOLS 15.
+#[tokio::test(start_paused = true)]
+async fn a_steady_overwrite_load_takes_about_twice_what_is_live_while_there_is_room() {
+    let worst = amplification(4096, 4096, 16_384, 20).await;
+    println!("{worst:.3}");
+    assert!(worst < 2.1, "{worst}");
 }
 
 #[tokio::test(start_paused = true)]
