@@ -10,7 +10,8 @@ const LEN: usize = 900_000;
 
 #[tokio::test]
 async fn eight_enclosures_reach_70_percent_and_survive_the_loss_of_any_two() {
-    let flags = "--processes --enclosures 8 --drives 3 --drive-capacity 1GiB --backup-interval off";
+    let flags =
+        "--processes --enclosures 8 --drives 3 --drive-capacity 256MiB --backup-interval off";
     let mut cluster = Cluster::start(&Vec::from_iter(flags.split(' '))).await;
     let client = cluster.client();
     client.create_bucket().bucket(BUCKET).send().await.unwrap();
