@@ -22,7 +22,6 @@ install_azurite() {
   [ -z "${AZURITE:-}" ] || return 0
   export AZURITE=$folder/node_modules/.bin/azurite-blob
   [ ! -x "$AZURITE" ] || return 0
-  command -v npm >/dev/null || "$root/scripts/setup.sh" --packages npm
   npm install --prefix "$folder" --ignore-scripts --no-audit --no-fund --loglevel=error "azurite@$1"
 }
 
@@ -54,9 +53,8 @@ install_samba_domain() {
 # install_grafana_schema VERSION TYPESCRIPT_VERSION: installs Grafana's schema package and
 # TypeScript from npm, and exports their folder in GRAFANA_SCHEMA.
 install_grafana_schema() {
-  export GRAFANA_SCHEMA=$tools/grafana-schema-$1
+  export GRAFANA_SCHEMA=$tools/grafana-schema-$1-typescript-$2
   [ ! -x "$GRAFANA_SCHEMA/node_modules/.bin/tsc" ] || return 0
-  command -v npm >/dev/null || "$root/scripts/setup.sh" --packages npm
   npm install --prefix "$GRAFANA_SCHEMA" --ignore-scripts --no-audit --no-fund --loglevel=error \
     "@grafana/schema@$1" "typescript@$2"
 }
@@ -111,8 +109,9 @@ conda_program TERRAFORM terraform terraform 1.15.5
 conda_program TERRAFORM_PLUGINS terraform-provider-aws terraform-provider-aws 6.46.0 plugins
 conda_program VAULT vault vault 2.0.1
 install_minio
-install_azurite 3.35.0
-install_grafana_schema 13.2.3 5.9.3
+install_node
+install_azurite 3.38.0
+install_grafana_schema 13.2.3 7.1.2
 command -v openssl >/dev/null || "$root/scripts/setup.sh" --packages openssl
 packages=()
 for pair in smbd:samba smbclient:smbclient s3fs:s3fs fusermount3:fuse3 nfs-cat:libnfs-utils \

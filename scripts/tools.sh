@@ -21,8 +21,8 @@ python_environment() {
 # unless it already has exactly those, and puts their programs on PATH.
 node_environment() {
   local folder=$tools/$1 project=$2
+  install_node
   if ! cmp -s "$project/package-lock.json" "$folder/installed.json"; then
-    command -v npm >/dev/null || "$root/scripts/setup.sh" --packages npm
     mkdir -p "$folder"
     cp "$project/package.json" "$project/package-lock.json" "$folder"
     npm ci --prefix "$folder" --ignore-scripts --no-audit --no-fund --loglevel error
@@ -50,6 +50,19 @@ END
       --override-channels --channel conda-forge "$package=$version"
   fi
   export "$variable=$folder/$path"
+}
+
+# install_node: puts Node.js 26 and its npm on PATH, unless it has that release or a later one. The
+# distributions' packages are too old. NODE names an existing program to use.
+install_node() {
+  local version
+  version=$(node --version 2>/dev/null) || version=v0
+  version=${version#v}
+  if [ -z "${NODE:-}" ] && [ "${version%%.*}" -ge 26 ] && command -v npm >/dev/null; then
+    return 0
+  fi
+  conda_program NODE node nodejs 26.10.0
+  PATH=$(dirname "$NODE"):$PATH
 }
 
 # install_aws_cli: exports the path of AWS CLI 2 in AWS.
