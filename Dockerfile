@@ -1,6 +1,6 @@
 # An image that runs an embedded cluster; see docs/operations/install.md.
 
-FROM rust:1.95-bookworm AS build
+FROM rust:1.100-bookworm AS build
 WORKDIR /src
 COPY . .
 # The commit for `enfilade --version`; the build context has no repository.

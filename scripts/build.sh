@@ -12,7 +12,7 @@ started=$(mktemp)
 report() {
   local compiled reported=0
   while sleep "$interval" >/dev/null 2>&1 && [ -e "$started" ]; do
-    compiled=$(find "$build" -path '*/librocksdb-sys-*.o' -newer "$started" 2>/dev/null | wc -l) || true
+    compiled=$(find "$build" -path '*/librocksdb-sys/*.o' -newer "$started" 2>/dev/null | wc -l) || true
     if [ "$compiled" -gt "$reported" ]; then
       printf '%12s %d of %d files after %d min (first build only)\n' \
         RocksDB "$compiled" "$files" $((SECONDS / 60)) >&2

@@ -31,7 +31,7 @@ case ${1:-all} in
   *)
     selection=(--bins)
     # The gateway links RocksDB, which no target calls. Reuse the library of the main build.
-    libraries=("$build"/release/build/librocksdb-sys-*/out/librocksdb.a)
+    libraries=("$build"/release/build/librocksdb-sys/*/out/librocksdb.a)
     [ -f "${libraries[0]}" ] || fail "RocksDB is not built in $build: run make test first"
     ROCKSDB_LIB_DIR=$(dirname "${libraries[0]}")
     export ROCKSDB_LIB_DIR ROCKSDB_STATIC=1

@@ -28,6 +28,6 @@ touch --no-create --reference="$stamp" "${files[@]}"
 
 # Cargo would take the crates that a newer checkout has built here for ours, with its code and paths.
 if [ "$(cat "$target/checkout.stamp" 2>/dev/null || pwd -P)" != "$(pwd -P)" ]; then
-  rm -rf "$target"/{,*/}release/.fingerprint/{enfilade,chaos}-*
+  rm -rf "$target"/{,*/}release/build/{enfilade,chaos}{,-*}
 fi
 pwd -P >"$target/checkout.stamp"

@@ -13,7 +13,7 @@ const REPOSITORY: &str = env!("CARGO_MANIFEST_DIR");
 
 /// Stands in for cargo: compiles two files, waits until that is reported, and fails.
 const CARGO: &str = r#"#!/bin/bash
-out=$CARGO_TARGET_DIR/release/build/librocksdb-sys-0/out
+out=$CARGO_TARGET_DIR/release/build/librocksdb-sys/0/out
 mkdir -p "$out"
 touch --date='-1 hour' "$out/stale.o"
 touch --date='+1 hour' "$out/a.o" "$out/b.o"
@@ -50,9 +50,9 @@ meet() {
 case "${*:3}" in
   *--no-run) exit ;;
   *--list)
-    echo '     Running tests/e2e.rs (target/release/deps/e2e-0a)' >&2
+    echo '     Running tests/e2e.rs (target/release/build/enfilade/0a/out/e2e-0a)' >&2
     printf '%s: test\n' short shorter
-    echo '     Running unittests src/lib.rs (target/release/deps/core-0b)' >&2
+    echo '     Running unittests src/lib.rs (target/release/build/core/0b/out/core-0b)' >&2
     printf '%s: test\n' unit x y z
     exit ;;
   --doc) tests=doc ;;

@@ -15,8 +15,8 @@ const BASE_TOOLS: [&str; 10] = [
     "bash", "cat", "chmod", "dirname", "env", "mkdir", "mktemp", "rm", "sed", "tr",
 ];
 
-const OLD_RUST: &str = "echo 'rustc 1.63.0 (4b91a6ea7 2022-08-08)'";
-const NEW_RUST: &str = "echo 'rustc 1.95.0 (59807616e 2026-04-14)'";
+const OLD_RUST: &str = "echo 'rustc 1.95.0 (59807616e 2026-04-14)'";
+const NEW_RUST: &str = "echo 'rustc 1.100.1 (20ddd0171 2026-11-25)'";
 const REFUSE: &str = "exit 1";
 const ACCEPT: &str = "exit 0";
 
@@ -105,7 +105,7 @@ impl Machine {
             printf 'rustup-init %s\n' "$*" >>"$STUB_LOG"
             mkdir -p "$HOME/.cargo/bin"
             for tool in cargo rustc; do
-                printf '#!/bin/sh\necho "rustc 1.95.0 (x)"\n' >"$HOME/.cargo/bin/$tool"
+                printf '#!/bin/sh\necho "rustc 1.100.1 (x)"\n' >"$HOME/.cargo/bin/$tool"
                 chmod +x "$HOME/.cargo/bin/$tool"
             done
         "#;

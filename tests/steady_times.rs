@@ -66,8 +66,8 @@ fn changed_content_is_new_also_when_it_was_there_before() {
 #[test]
 fn only_our_crates_are_built_again_and_only_for_another_checkout() {
     let target = tempfile::tempdir().expect("a temporary folder");
-    let built = ["enfilade-query-0", "chaos-0", "librocksdb-sys-0"]
-        .map(|name| target.path().join("release/.fingerprint").join(name));
+    let built = ["enfilade-query", "chaos", "librocksdb-sys"]
+        .map(|name| target.path().join("release/build").join(name).join("0"));
     for folder in &built {
         fs::create_dir_all(folder).expect("a folder");
     }

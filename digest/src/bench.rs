@@ -14,7 +14,7 @@ pub const BODY: usize = 32 << 10;
 pub fn hash(kernel: Kernel, states: &mut [Words], data: &[u8]) {
     let mut lanes: Vec<Lane<'_>> = states
         .iter_mut()
-        .zip(data.chunks_exact(BODY))
+        .zip(data.as_chunks::<BODY>().0)
         .map(|(words, body)| Lane {
             words,
             blocks: body.as_chunks::<BLOCK>().0,

@@ -152,7 +152,7 @@ mod tests {
         }
         found.fail(&long);
         assert_eq!(found.fields["table.rows"], FieldValue::Integer(7));
-        assert!(postcard::to_stdvec(&found).unwrap().len() < 8 * 1024);
+        assert!(postcard::to_vec(&found).unwrap().len() < 8 * 1024);
     }
 
     #[test]

@@ -66,7 +66,7 @@ impl Unprotected {
     }
 
     fn encode(&self) -> Vec<u8> {
-        postcard::to_extend(self, vec![FORMAT]).expect("it has only text and numbers")
+        postcard::to_vec(&(FORMAT, self)).expect("it has only text and numbers")
     }
 
     /// A file without the attribute counts as changed at its ctime.

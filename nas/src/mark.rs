@@ -126,7 +126,7 @@ pub(crate) struct Mark {
 
 impl Mark {
     pub(crate) fn encode(&self) -> Vec<u8> {
-        postcard::to_extend(self, vec![FORMAT]).expect("a mark has only text and numbers")
+        postcard::to_vec(&(FORMAT, self)).expect("a mark has only text and numbers")
     }
 
     pub(crate) fn decode(bytes: &[u8]) -> io::Result<Self> {

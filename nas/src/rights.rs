@@ -84,9 +84,9 @@ impl Rights {
 /// The widest mode that gives nobody more than a POSIX ACL does.
 pub(crate) fn narrowed(mode: u32, acl: &[u8]) -> u32 {
     // After its version, each entry has a tag, permissions and an id, in 16, 16 and 32 bits.
-    let entries = || acl.get(4..).unwrap_or_default().chunks_exact(8);
+    let (entries, _) = acl.get(4..).unwrap_or_default().as_chunks::<8>();
     let least = |tag: u8, mask: u32| {
-        let tagged = entries().filter(|entry| entry[0] == tag);
+        let tagged = entries.iter().filter(|entry| entry[0] == tag);
         tagged.fold(7, |least, entry| least & mask & u32::from(entry[2]))
     };
     let mask = least(0x10, 7);

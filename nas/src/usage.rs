@@ -53,7 +53,7 @@ impl Usage {
     }
 
     fn encode(&self) -> Vec<u8> {
-        postcard::to_extend(self, vec![FORMAT]).expect("it has only numbers")
+        postcard::to_vec(&(FORMAT, self)).expect("it has only numbers")
     }
 
     fn stored(file: &Handle) -> Option<Self> {

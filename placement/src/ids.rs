@@ -137,69 +137,95 @@ macro_rules! wide_id {
 
 number_id!(
     /// An enclosure; also the Raft id of its metadata replica. Numbered from 1, never reused.
-    EnclosureId, u32, "enclosure id"
+    EnclosureId,
+    u32,
+    "enclosure id"
 );
 number_id!(
     /// A chain of enclosures. Numbered from 1.
-    ChainId, u32, "chain id"
+    ChainId,
+    u32,
+    "chain id"
 );
 number_id!(
     /// A volume. Allocated by the root group, never reused.
-    VolumeId, u64, "volume id"
+    VolumeId,
+    u64,
+    "volume id"
 );
 number_id!(
     /// A partition of the object key space, and its Raft group. 0 is the root group.
-    PartitionId, u32, "partition id"
+    PartitionId,
+    u32,
+    "partition id"
 );
 number_id!(
     /// A bucket. Allocated by the root group; a bucket created again under its old name gets a new
     /// one.
-    BucketId, u64, "bucket id"
+    BucketId,
+    u64,
+    "bucket id"
 );
 number_id!(
     /// The version of a volume's membership, or of a partition's range.
-    Epoch, u64, "epoch"
+    Epoch,
+    u64,
+    "epoch"
 );
 number_id!(
     /// The incarnation of a cluster, advanced by each restore from a backup (PROTOCOLS 9).
-    Incarnation, u32, "incarnation"
+    Incarnation,
+    u32,
+    "incarnation"
 );
 number_id!(
     /// The number of times a drive has been attached (PROTOCOLS 26).
-    Generation, u32, "attach generation"
+    Generation,
+    u32,
+    "attach generation"
 );
 number_id!(
     /// A durable instruction to a node: move, rebuild or drop a shard.
-    IntentId, u64, "intent id"
+    IntentId,
+    u64,
+    "intent id"
 );
 number_id!(
     /// The version of an object within its partition, in Raft order (PROTOCOLS 4).
-    Stamp, u64, "version stamp"
+    Stamp,
+    u64,
+    "version stamp"
 );
 
 wide_id!(
     /// A cluster; generated at bootstrap.
-    ClusterId, "cluster id"
+    ClusterId,
+    "cluster id"
 );
 wide_id!(
     /// A drive; the UUID in its superblock.
-    DriveId, "drive id"
+    DriveId,
+    "drive id"
 );
 wide_id!(
     /// A blob: random, never reused (PROTOCOLS 19).
-    BlobId, "blob id"
+    BlobId,
+    "blob id"
 );
 wide_id!(
     /// A multipart upload: its creation time, then random bits. Version 1 made all bits random.
-    UploadId, "upload id"
+    UploadId,
+    "upload id"
 );
 wide_id!(
     /// One run of a gateway; generated when it starts.
-    GatewayId, "gateway id"
+    GatewayId,
+    "gateway id"
 );
 wide_id!(
     /// The idempotency key of a command: random, or the blob id for writes (PROTOCOLS 2).
-    RequestId, "request id"
+    RequestId,
+    "request id"
 );
 
 impl From<BlobId> for RequestId {
@@ -242,7 +268,7 @@ mod tests {
             serde_json::from_str::<std::collections::BTreeMap<_, _>>(&json).unwrap(),
             map
         );
-        let bytes = postcard::to_allocvec(&id).unwrap();
+        let bytes = postcard::to_vec(&id).unwrap();
         assert_eq!(bytes, id.to_bytes());
         assert_eq!(postcard::from_bytes(&bytes), Ok(id));
     }

@@ -209,7 +209,7 @@ mod tests {
     #[test]
     fn a_profile_from_outside_is_checked() {
         let profile = Profile::new(4, 2).unwrap();
-        let bytes = postcard::to_allocvec(&profile).unwrap();
+        let bytes = postcard::to_vec(&profile).unwrap();
         assert_eq!(bytes, [4, 2, 0x80, 0x80, 4]);
         assert_eq!(postcard::from_bytes(&bytes), Ok(profile));
         for bad in [

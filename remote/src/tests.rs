@@ -119,7 +119,7 @@ async fn throttling_is_retried_a_bounded_number_of_times() {
     .await;
     let (tier, bucket) = clients(&server.url);
     let (mut headers, body) = (HeaderMap::new(), || vec![Bytes::from("x")]);
-    headers.insert("x-amz-meta-a", "é".parse().unwrap());
+    headers.insert("x-amz-meta-a", "é".as_bytes().try_into().unwrap());
     tier.put("a", body()).await.unwrap();
     bucket.put("a", headers.clone(), body()).await.unwrap();
     let results = [

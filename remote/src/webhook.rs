@@ -42,7 +42,7 @@ impl Webhook {
         match credentials {
             Credentials::None => {}
             Credentials::Secret(token) => {
-                let mut value = HeaderValue::try_from(format!("Bearer {token}"))
+                let mut value = HeaderValue::from_bytes(format!("Bearer {token}").as_bytes())
                     .map_err(|_| invalid("the bearer token must be one line of text"))?;
                 value.set_sensitive(true);
                 headers.insert(AUTHORIZATION, value);

@@ -24,7 +24,6 @@ impl Element {
         let mut reader = quick_xml::Reader::from_str(document);
         reader.config_mut().expand_empty_elements = true;
         let (mut open, mut count) = (Vec::<Self>::new(), 0);
-        let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         loop {
             let more = match reader.read_event().map_err(|_| MALFORMED)? {
                 Event::Start(start) => {
@@ -33,7 +32,7 @@ impl Element {
                         return Err("the response has too many XML elements");
                     }
                     open.push(Self {
-                        name: text(start.local_name().as_ref()),
+                        name: start.local_name().as_ref().to_owned(),
                         ..Self::default()
                     });
                     continue;
@@ -46,11 +45,12 @@ impl Element {
                     }
                     continue;
                 }
-                Event::Text(bytes) => text(&bytes),
-                Event::CData(bytes) => text(&bytes),
+                Event::Text(text) => text.into_inner(),
+                Event::CData(text) => text.into_inner(),
                 Event::GeneralRef(name) => {
-                    let reference = format!("&{};", text(&name));
-                    unescape(&reference).map_err(|_| MALFORMED)?.into_owned()
+                    let reference = format!("&{};", &*name);
+                    let text = unescape(&reference).map_err(|_| MALFORMED)?;
+                    text.into_owned().into()
                 }
                 Event::Eof => return Err(MALFORMED),
                 _ => continue,

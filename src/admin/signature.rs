@@ -258,7 +258,9 @@ impl Signer {
     }
 
     fn headers(&self, authorization: &str) -> Result<HeaderMap> {
-        let value = |text| HeaderValue::from_str(text).context("the credentials are not printable");
+        let value = |text: &str| {
+            HeaderValue::from_bytes(text.as_bytes()).context("the credentials are not printable")
+        };
         let mut headers = HeaderMap::from_iter([(AUTHORIZATION, value(authorization)?)]);
         if let Some(token) = &self.session_token {
             headers.insert(SESSION_TOKEN, value(token)?);

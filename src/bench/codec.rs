@@ -86,7 +86,7 @@ fn profile(k: usize, m: usize, args: &BenchCodecArgs) -> Result<Vec<Rates>> {
         candidates.push(restore(codec, &stripe, k, 1));
     }
     let rates = measure(&mut candidates, args.rounds)?;
-    let rates = kernels.iter().zip(rates.chunks_exact(4));
+    let rates = kernels.iter().zip(rates.as_chunks::<4>().0);
     let rates = rates.map(|(kernel, rates)| Rates {
         profile: format!("{k}+{m}"),
         kernel: kernel.name(),

@@ -101,11 +101,12 @@ fn write(body: &[u8]) -> Result<Candidate<'_>> {
 
 /// Lines like those of an access log.
 fn log_lines(len: usize) -> Vec<u8> {
-    let line = |it: &[u8]| {
+    let line = |it: &[u8; 4]| {
         let (host, key, time) = (it[0], u16::from_le_bytes([it[1], it[2]]), it[3]);
         format!("10.0.0.{host} GET /bucket/photos/{key}.jpg 200 took {time} ms\n")
     };
-    let lines: String = noise(len / 8, 2).chunks_exact(4).map(line).collect();
+    let noise = noise(len / 8, 2);
+    let lines: String = noise.as_chunks().0.iter().map(line).collect();
     lines.as_bytes()[..len].to_vec()
 }
 

@@ -98,7 +98,7 @@ fn median(mut values: Vec<f64>) -> f64 {
 /// Formats a table: the first two columns are left-aligned text, the others right-aligned numbers.
 fn table(headings: &[&str], rows: &[Vec<String>]) -> String {
     let mut table = Table::new();
-    table.load_preset(presets::NOTHING).set_header(headings);
+    table.load_style(presets::NOTHING).set_header(headings);
     table.add_rows(rows);
     for (index, column) in table.column_iter_mut().enumerate() {
         column.set_padding((0, 2));

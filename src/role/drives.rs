@@ -183,7 +183,7 @@ impl Node {
     /// that another enclosure serves now. Other changes need a restart.
     pub(crate) async fn follow_config(node: Option<&Self>) -> Infallible {
         let Some((node, file)) = node.and_then(|node| Some((node, node.config.as_ref()?))) else {
-            return std::future::pending().await;
+            std::future::pending::<!>().await
         };
         let (mut seen, mut listed) = (None, Vec::new());
         loop {

@@ -100,7 +100,7 @@ pub(crate) async fn run(args: NodeArgs) -> Result<()> {
             false => error,
         }
     };
-    let file = Some(std::path::absolute(&args.config)?).filter(|_| !args.supervised);
+    let file = (!args.supervised).then_some(std::path::absolute(&args.config)?);
     let sources = config.node.as_ref().map(|node| drives::sources(node, file));
     let served = serve(config, sources, args.supervised, signals).await;
     served.map_err(explain)

@@ -207,10 +207,8 @@ async fn no_secret_is_stored_in_plaintext_and_a_key_backup_recovers_a_lost_keyri
     let secrets = masters.chain([SECRET_KEY, PASSWORD].map(|text| text.as_bytes().to_vec()));
     let mut needles: Vec<_> = secrets.flat_map(|secret| encodings(&secret)).collect();
     let samples = |seed, len| {
-        body(seed, len)
-            .chunks_exact(100)
-            .map(<[u8]>::to_vec)
-            .collect()
+        let body = body(seed, len);
+        body.as_chunks::<100>().0.iter().map(Vec::from).collect()
     };
     for (seed, len) in [1, 2]
         .into_iter()

@@ -77,7 +77,7 @@ async fn a_cluster_that_loses_all_replicas_under_load_is_restored_with_its_saved
     }
     let writer = client.clone();
     let load = tokio::spawn(async move {
-        for number in 100.. {
+        for number in 100..100_000 {
             let write = writer.put_object().bucket(BUCKET).key(number.to_string());
             let _ = write.body(body(number).into()).send().await;
             tokio::time::sleep(std::time::Duration::from_millis(50)).await;

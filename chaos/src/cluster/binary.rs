@@ -12,11 +12,14 @@ pub(crate) fn find(named: Option<&Path>) -> anyhow::Result<PathBuf> {
         return Ok(path.to_owned());
     }
     let own = std::env::current_exe().context("the path of this program")?;
-    let mut folder = own.parent().context("the folder of this program")?;
-    if folder.ends_with("deps") {
-        // A test is one folder further down.
-        folder = folder.parent().context("the folder of this program")?;
-    }
+    // A test is further down, in build/PACKAGE/HASH/out.
+    let is_test = own
+        .ancestors()
+        .nth(4)
+        .is_some_and(|it| it.ends_with("build"))
+        && own.parent().is_some_and(|it| it.ends_with("out"));
+    let folder = own.ancestors().nth(if is_test { 5 } else { 1 });
+    let folder = folder.context("the folder of this program")?;
     let path = folder.join("enfilade");
     if !path.is_file() {
         build(folder)?;

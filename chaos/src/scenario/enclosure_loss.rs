@@ -60,7 +60,7 @@ pub(crate) async fn run(options: &Options) -> anyhow::Result<Vec<Verdict>> {
         let victims = Victims {
             first: [pair.0, pair.1],
             others: match options.is_wide() {
-                true => rest.choose_multiple(&mut rng, 2).copied().collect(),
+                true => rest.sample(&mut rng, 2).copied().collect(),
                 false => Vec::new(),
             },
         };

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use futures::{StreamExt, stream};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 
@@ -45,7 +45,7 @@ impl Catalog {
             self.first.entry(name(&version)).or_insert(version.clone());
             older.extend((!version.current).then_some(version));
         }
-        let deletes = older.choose_multiple(rng, PRUNED_MAX).map(async |version| {
+        let deletes = older.sample(rng, PRUNED_MAX).map(async |version| {
             let deleted = buckets.of(&version.key).delete_version(version).await;
             (name(version), deleted.is_ok())
         });

@@ -1,7 +1,7 @@
 //! Seeded choices of which unsynced writes survive a power cut, per file and per page.
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 /// The choices of one power cut.
 #[derive(Debug)]

@@ -3,12 +3,13 @@
 use std::ffi::OsStr;
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use fuser::{
-    BsdFileFlags, Errno, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation,
-    INodeNo, LockOwner, OpenFlags, RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory,
-    ReplyEmpty, ReplyEntry, ReplyOpen, ReplyStatfs, ReplyWrite, Request, TimeOrNow, WriteFlags,
+    Errno, FallocateFlags, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation,
+    INodeNo, LockOwner, Mode, OpenFlags, Owner, RenameFlags, ReplyAttr, ReplyCreate, ReplyData,
+    ReplyDirectory, ReplyEmpty, ReplyEntry, ReplyOpen, ReplyStatfs, ReplyWrite, Request,
+    SecurityContext, SetAttr, WriteFlags,
 };
 use parking_lot::{Mutex, MutexGuard};
 
@@ -107,8 +108,8 @@ fn attributes(about: &About) -> FileAttr {
 }
 
 /// The bits of a mode that a `umask` leaves.
-fn masked(mode: u32, umask: u32) -> u16 {
-    u16::try_from(mode & !umask & 0o7777).unwrap_or(0)
+fn masked(mode: Mode, umask: Mode) -> u16 {
+    mode.difference(umask).bits()
 }
 
 fn entry(reply: ReplyEntry, about: Result<About, Errno>) {
@@ -141,25 +142,16 @@ impl Filesystem for Server {
         &self,
         _: &Request,
         file: INodeNo,
-        mode: Option<u32>,
-        _: Option<u32>,
-        _: Option<u32>,
-        size: Option<u64>,
-        _: Option<TimeOrNow>,
-        _: Option<TimeOrNow>,
-        _: Option<SystemTime>,
+        wanted: SetAttr,
         _: Option<FileHandle>,
-        _: Option<SystemTime>,
-        _: Option<SystemTime>,
-        _: Option<SystemTime>,
-        _: Option<BsdFileFlags>,
+        _: bool,
         reply: ReplyAttr,
     ) {
         let set = self.act(|image| {
-            if let Some(mode) = mode {
-                image.set_mode(file.0, masked(mode, 0))?;
+            if let Some(mode) = wanted.mode {
+                image.set_mode(file.0, mode.bits())?;
             }
-            if let Some(size) = size {
+            if let Some(size) = wanted.size {
                 lock(&image.content(file.0)?).set_length(size)?;
             }
             image.about(file.0)
@@ -175,8 +167,10 @@ impl Filesystem for Server {
         _: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
-        umask: u32,
+        mode: Mode,
+        umask: Mode,
+        _: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyEntry,
     ) {
         let mode = masked(mode, umask);
@@ -200,6 +194,7 @@ impl Filesystem for Server {
         newparent: INodeNo,
         newname: &OsStr,
         flags: RenameFlags,
+        _: Option<Owner>,
         reply: ReplyEmpty,
     ) {
         if flags.contains(RenameFlags::RENAME_EXCHANGE) {
@@ -220,9 +215,12 @@ impl Filesystem for Server {
         _: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
-        umask: u32,
-        _: i32,
+        mode: Mode,
+        umask: Mode,
+        _: OpenFlags,
+        _: bool,
+        _: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyCreate,
     ) {
         let made = self.act(|image| {
@@ -240,7 +238,7 @@ impl Filesystem for Server {
         }
     }
 
-    fn open(&self, _: &Request, file: INodeNo, _: OpenFlags, reply: ReplyOpen) {
+    fn open(&self, _: &Request, file: INodeNo, _: OpenFlags, _: bool, reply: ReplyOpen) {
         let opened = self.with(file, |content| {
             lock(content).opened();
             Ok(())
@@ -368,9 +366,10 @@ impl Filesystem for Server {
         _: FileHandle,
         offset: u64,
         length: u64,
-        mode: i32,
+        mode: FallocateFlags,
         reply: ReplyEmpty,
     ) {
+        let mode = mode.bits();
         let done = self.with(file, |content| {
             let mut content = lock(content);
             let keep = mode & libc::FALLOC_FL_KEEP_SIZE != 0;

@@ -59,10 +59,9 @@ impl Bug {
     /// Whether the bug is switched on.
     #[inline]
     pub fn is_on(self) -> bool {
-        #[cfg(any(test, feature = "test-util"))]
-        if INJECTED.get() == Some(self) {
-            return true;
+        cfg_select! {
+            any(test, feature = "test-util") => INJECTED.get() == Some(self),
+            _ => false,
         }
-        false
     }
 }

@@ -12,7 +12,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use async_trait::async_trait;
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
-use rand::{RngCore, SeedableRng};
+use rand::{Rng, SeedableRng};
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
@@ -120,11 +120,10 @@ impl Random for Generator {
 #[doc(hidden)]
 #[inline]
 pub fn is_simulated() -> bool {
-    #[cfg(any(test, feature = "test-util"))]
-    if crate::testing::simulation::is_running() {
-        return true;
+    cfg_select! {
+        any(test, feature = "test-util") => crate::testing::simulation::is_running(),
+        _ => false,
     }
-    false
 }
 
 /// The length of a page or a batch. A simulation may shorten it, so that little data takes several.

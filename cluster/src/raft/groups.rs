@@ -23,7 +23,7 @@ use enfilade_placement::{EnclosureId, PartitionId};
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ClientWriteError, ForwardToLeader, InitializeError, RaftError};
 use openraft::raft::linearizable_read::LinearizerOption;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, ReadPolicy};
+use openraft::raft::{AppendEntriesRequest, ReadPolicy};
 use openraft::{BasicNode, Config, Instant as _, Raft, RaftMetrics, SnapshotPolicy};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
@@ -33,6 +33,7 @@ use super::bootstrap::Claims;
 use super::catch_up::LeaderProgress;
 use super::heartbeats::Heartbeats;
 use super::log::GroupLog;
+use super::messages::AppendResponse;
 use super::network::Network;
 use super::snapshot;
 use super::state_machine::GroupState;
@@ -49,7 +50,6 @@ use crate::wire::Peers;
 
 use self::election::Eligibility;
 pub(crate) use self::set_back::{SavedEnd, SavedEnds, SetBack};
-use timers::IdleRounds;
 use transfer::Transfer;
 
 /// The partition created at bootstrap, covering the whole key space.
@@ -112,7 +112,6 @@ pub struct Group {
     heard: AtomicBool,
     /// Set while it is known to lack saved changes.
     set_back: Mutex<Option<SetBack>>,
-    rest: IdleRounds,
     transfer: Transfer,
     announced: Arc<Announced>,
     /// Locked while a replica that is catching up checks that a leader is current.
@@ -330,7 +329,6 @@ impl Groups {
             eligibility,
             heard: AtomicBool::new(false),
             set_back: Mutex::default(),
-            rest: IdleRounds::default(),
             transfer: Transfer::default(),
             announced,
             leader_check: Arc::default(),
@@ -438,16 +436,12 @@ impl Group {
     pub(crate) async fn append(
         &self,
         request: AppendEntriesRequest<TypeConfig>,
-    ) -> std::result::Result<AppendEntriesResponse<TypeConfig>, RaftError<TypeConfig>> {
+    ) -> std::result::Result<AppendResponse, RaftError<TypeConfig>> {
         let heard = self.is_young().then(|| LeaderProgress::of(&request));
-        let answer = {
-            let _lease = self.may_grant_lease().await;
-            self.raft.append_entries(request).await?
-        };
-        let refused = matches!(answer, AppendEntriesResponse::HigherVote(_));
+        let answer = AppendResponse::from(self.raft.append_entries(request).await?);
+        let refused = matches!(answer, AppendResponse::HigherVote(_));
         if !refused {
             self.heard.store(true, Ordering::Relaxed);
-            self.rest.renew();
         }
         if let Some(heard) = heard.filter(|_| !refused) {
             let applied = *self.state.applied().borrow();
@@ -627,7 +621,9 @@ fn is_catching_up(state: &RaftMetrics<TypeConfig>, settings: &RaftSettings) -> b
         let lacks = last.saturating_sub(matched) >= settings.keep_entries.max(1);
         let heard = heard.get(id).copied().flatten();
         let answers = heard.is_some_and(|heard| heard.elapsed() < settings.election_max);
-        *id != state.id && lacks && (answers || members.learner_ids().any(|learner| learner == *id))
+        *id != state.id
+            && lacks
+            && (answers || members.non_write_voter_ids().any(|learner| learner == *id))
     })
 }
 

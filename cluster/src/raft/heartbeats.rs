@@ -8,11 +8,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use enfilade_placement::{EnclosureId, PartitionId};
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
+use openraft::raft::AppendEntriesRequest;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 use tonic::Status;
 
+use super::messages::AppendResponse;
 use super::types::TypeConfig;
 use crate::env::Env;
 use crate::wire::{Lane, Peers, open};
@@ -20,7 +21,7 @@ use crate::wire::{Lane, Peers, open};
 /// The heartbeats of one message, each for a group.
 pub(crate) type HeartbeatBatch = Vec<(PartitionId, AppendEntriesRequest<TypeConfig>)>;
 /// The responses in request order; `None` where the group did not respond.
-pub(crate) type HeartbeatResponses = Vec<Option<AppendEntriesResponse<TypeConfig>>>;
+pub(crate) type HeartbeatResponses = Vec<Option<AppendResponse>>;
 
 /// Queue limit per target process; reached only if nothing is being sent.
 const QUEUE_MAX: usize = 4096;
@@ -32,7 +33,7 @@ pub(crate) const UNREACHABLE: &str = "enfilade-unreachable";
 type Reports = Arc<Mutex<BTreeMap<EnclosureId, (Duration, bool)>>>;
 
 /// The result of one heartbeat.
-pub(crate) type Answer = Result<AppendEntriesResponse<TypeConfig>, Status>;
+pub(crate) type Answer = Result<AppendResponse, Status>;
 
 struct PendingHeartbeat {
     group: PartitionId,

@@ -14,6 +14,7 @@ pub(crate) mod integrity;
 mod log;
 mod log_writer;
 pub mod memory;
+pub(crate) mod messages;
 pub(crate) mod network;
 mod read_cache;
 pub mod rocks;

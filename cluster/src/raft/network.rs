@@ -16,8 +16,8 @@ use openraft::errors::{
 use openraft::network::v2::RaftNetworkV2;
 use openraft::network::{RPCOption, RPCTypes, RaftNetworkFactory, stream_append_sequential};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult,
-    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{BasicNode, OptionalSend};
 use parking_lot::Mutex;
@@ -30,6 +30,7 @@ use super::announced::Announced;
 use super::commit_notices;
 use super::heartbeats::Heartbeats;
 use super::log::command_len;
+use super::messages::{AppendResponse, VoteMessage};
 use super::snapshot::{Export, Part, SnapshotData};
 use super::types::{LogId, Position, TypeConfig, Vote};
 use crate::wire::{APPEND_BYTES_MAX, Envelope, GrpcClient, Lane, Link, Peers, open};
@@ -150,7 +151,7 @@ impl Connection {
         &self,
         request: AppendEntriesRequest<TypeConfig>,
         option: &RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
+    ) -> Result<AppendResponse, RPCError<TypeConfig>> {
         let limit = option.soft_ttl().min(self.rpc);
         let beat = self.heartbeats.send(self.reach()?, self.group, request);
         match tokio::time::timeout(limit, beat).await {
@@ -228,8 +229,8 @@ fn rpc_error(status: &Status) -> RPCError<TypeConfig> {
     }
 }
 
-/// Truncates a request to the size limit. Also returns whether entries were removed.
-fn cut(mut request: AppendEntriesRequest<TypeConfig>) -> (AppendEntriesRequest<TypeConfig>, bool) {
+/// Truncates a request to the size limit.
+fn cut(mut request: AppendEntriesRequest<TypeConfig>) -> AppendEntriesRequest<TypeConfig> {
     let mut bytes = 0usize;
     let fits = request.entries.iter().take_while(|entry| {
         let fits = bytes < APPEND_BYTES_MAX;
@@ -237,13 +238,11 @@ fn cut(mut request: AppendEntriesRequest<TypeConfig>) -> (AppendEntriesRequest<T
         fits
     });
     let fits = fits.count();
-    let short = fits < request.entries.len();
     request.entries.truncate(fits);
-    (request, short)
+    request
 }
 
-type AppendResults<'s> =
-    BoxStream<'s, Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>>;
+type AppendResults<'s> = BoxStream<'s, Result<AppendResult<TypeConfig>, RPCError<TypeConfig>>>;
 
 impl RaftNetworkV2<TypeConfig> for Connection {
     type SnapshotData = SnapshotData;
@@ -252,12 +251,15 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         &mut self,
         request: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
+    ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
         self.announced.commit(request.leader_commit);
+        let (vote, before) = (request.vote, request.prev_log_id);
         if self.lane == Lane::Heartbeats && request.entries.is_empty() {
-            return self.beat(request, &option).await;
+            let answer = self.beat(request, &option).await?;
+            return Ok(answer.into_result(before, before)?);
         }
-        let (request, short) = cut(request);
+        let request = cut(request);
+        let last = request.entries.last().map(RaftEntry::log_id).or(before);
         let action = RPCTypes::AppendEntries;
         let answer = self.send(
             action,
@@ -265,23 +267,15 @@ impl RaftNetworkV2<TypeConfig> for Connection {
             &option,
             |mut client, request| async move { client.append(request).await },
         );
-        let answer = answer.await?;
-        let (vote, before) = (request.vote, request.prev_log_id);
+        let answer: AppendResponse = answer.await?;
         match answer {
-            AppendEntriesResponse::Success => {
-                let last = request.entries.last().map(|entry| entry.log_id());
-                self.acked.note(self.target, vote, last.or(before));
-                Ok(match short {
-                    true => AppendEntriesResponse::PartialSuccess(last),
-                    false => AppendEntriesResponse::Success,
-                })
-            }
-            AppendEntriesResponse::Conflict if self.acked.has(self.target, vote, before) => {
+            AppendResponse::Success => self.acked.note(self.target, vote, last),
+            AppendResponse::Conflict if self.acked.has(self.target, vote, before) => {
                 self.tell_loss(&request, &option).await?;
-                Ok(AppendEntriesResponse::Conflict)
             }
-            answer => Ok(answer),
+            _ => {}
         }
+        Ok(answer.into_result(before, last)?)
     }
 
     fn stream_append<'s, S>(
@@ -302,6 +296,7 @@ impl RaftNetworkV2<TypeConfig> for Connection {
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         let send =
             |mut client: GrpcClient<Link>, request| async move { client.vote(request).await };
+        let request = VoteMessage::from(request);
         self.send(RPCTypes::Vote, &request, &option, send).await
     }
 
@@ -312,7 +307,8 @@ impl RaftNetworkV2<TypeConfig> for Connection {
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         let send =
             |mut client: GrpcClient<Link>, request| async move { client.pre_vote(request).await };
-        self.send(RPCTypes::Vote, &request, &option, send).await
+        let request = VoteMessage::from(request);
+        self.send(RPCTypes::PreVote, &request, &option, send).await
     }
 
     async fn transfer_leader(

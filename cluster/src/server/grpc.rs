@@ -9,7 +9,7 @@ use enfilade_placement::{EnclosureId, PartitionId};
 use futures::future::BoxFuture;
 use futures::{Stream, StreamExt};
 use openraft::alias::SnapshotOf;
-use openraft::raft::{AppendEntriesRequest, TransferLeaderRequest, VoteRequest};
+use openraft::raft::{AppendEntriesRequest, TransferLeaderRequest};
 use serde::Serialize;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tonic::metadata::MetadataValue;
@@ -30,6 +30,7 @@ use crate::env;
 use crate::raft::bootstrap::range_of;
 use crate::raft::groups::Group;
 use crate::raft::heartbeats::{HeartbeatBatch, HeartbeatResponses, UNREACHABLE};
+use crate::raft::messages::VoteMessage;
 use crate::raft::snapshot::{Part, SnapshotData, Staging};
 use crate::raft::types::{SnapshotMeta, TypeConfig, Vote};
 use crate::wire::{APPEND_BYTES_MAX, Envelope, GrpcServer, GrpcService, MESSAGE_BYTES_MAX, open};
@@ -300,7 +301,7 @@ impl GrpcService for GrpcHandler {
 
     async fn vote(&self, request: Request<Envelope>) -> Result<Response<Envelope>, Status> {
         let group = self.admit(&request)?;
-        let ask: VoteRequest<TypeConfig> = open(request.get_ref())?;
+        let ask: VoteMessage = open(request.get_ref())?;
         let answer = self
             .service
             .voter(group)
@@ -313,13 +314,13 @@ impl GrpcService for GrpcHandler {
 
     async fn pre_vote(&self, request: Request<Envelope>) -> Result<Response<Envelope>, Status> {
         let group = self.admit(&request)?;
-        let ask: VoteRequest<TypeConfig> = open(request.get_ref())?;
+        let ask: VoteMessage = open(request.get_ref())?;
         let answer = self
             .service
             .voter(group)
             .await?
             .raft
-            .pre_vote(ask)
+            .pre_vote(ask.authorized_by(None))
             .await
             .map_err(stopped)?;
         Ok(self.seal(group, &answer))
@@ -352,7 +353,6 @@ impl GrpcService for GrpcHandler {
         let replica = self.service.replica_for(group).await?;
         let (vote, meta, staged) = self.stage(group, first, parts).await?;
         self.service.check_leader(&replica, vote).await?;
-        let _lease = replica.may_grant_lease().await;
         let snapshot = SnapshotOf::<TypeConfig, SnapshotData> {
             meta,
             snapshot: staged,

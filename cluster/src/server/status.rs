@@ -53,7 +53,7 @@ impl MetadataService {
             learners: state
                 .membership_config
                 .membership()
-                .learner_ids()
+                .non_write_voter_ids()
                 .filter_map(enclosure)
                 .collect(),
             usage: self.usage_of(group),

@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use enfilade_placement::{BlobId, BucketId, RequestId};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::history::{Ask, History, Told, Value};
 use super::network::dial;

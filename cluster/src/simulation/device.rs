@@ -13,7 +13,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use enfilade_placement::PartitionId;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::api::encoding::encode;
 use crate::raft::memory::MemoryStore;

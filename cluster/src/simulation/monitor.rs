@@ -199,7 +199,7 @@ impl Observed {
         let index = committed.log_id().map_or(0, |entry| entry.index);
         if self.members.as_ref().is_none_or(|known| known.0 < index) {
             let members: BTreeSet<u64> = committed.nodes().map(|(id, _)| *id).collect();
-            let learners = committed.membership().learner_ids().collect();
+            let learners = committed.membership().non_write_voter_ids().collect();
             let valid: Vec<_> = self.placements.range(self.change..).collect();
             if let Some((_, before, were_learners)) = &self.members
                 && !valid.is_empty()

@@ -5,7 +5,7 @@ use std::time::Duration;
 use enfilade_placement::{BucketId, ChainId, EnclosureId, Epoch, RequestId};
 use rand::rngs::StdRng;
 use rand::seq::IteratorRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::process::{CLUSTER, addresses};
 use super::trace::Trace;

@@ -10,7 +10,7 @@ use openraft_rt::deterministic_rng::DeterministicRng;
 use openraft_rt::{AsyncRuntime, OptionalSend};
 use openraft_rt_tokio::TokioRuntime;
 use rand::rngs::StdRng;
-use rand::{RngCore, SeedableRng};
+use rand::{Rng, SeedableRng};
 
 thread_local! {
     /// The dice of the simulation that runs on this thread.
@@ -92,7 +92,7 @@ impl AsyncRuntime for Runtime {
     }
 
     fn thread_rng() -> Self::ThreadLocalRng {
-        let seed = DICE.with_borrow_mut(|dice| dice.as_mut().map(RngCore::next_u64));
+        let seed = DICE.with_borrow_mut(|dice| dice.as_mut().map(Rng::next_u64));
         let seed = seed.unwrap_or_else(rand::random);
         let dice = Seeded::scope(seed, async { Seeded::thread_rng() });
         dice.now_or_never().expect("it waits for nothing")

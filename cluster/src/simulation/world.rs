@@ -8,7 +8,7 @@ use std::time::{Duration, SystemTime};
 use enfilade_placement::PartitionId;
 use openraft::ServerState;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tempfile::TempDir;
 use turmoil::Sim;
 

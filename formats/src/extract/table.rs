@@ -12,7 +12,7 @@ use super::reader::{BLOCK, Reader, damaged};
 use crate::fields::{Extracted, FieldValue};
 
 /// If two delimiters fit equally well, the later one wins.
-const DELIMITERS: [u8; 4] = [b'|', b',', b';', b'\t'];
+const DELIMITERS: [u8; 4] = *b"|,;\t";
 /// The sample of a file whose lines are so long that one block holds too few of them.
 const WIDE_SAMPLE: u64 = 4 * BLOCK;
 /// The header must be among this many first records. Titles and comments may precede it.

@@ -31,7 +31,7 @@ fn perform(task: Task, parent: &Arc<Parent>) -> Result<(), Failure> {
     match task.work {
         Work::Extract => {
             let send = |found: &Extracted| {
-                results.send(&postcard::to_stdvec(found).map_err(Failure::fault)?, 0)
+                results.send(&postcard::to_vec(found).map_err(Failure::fault)?, 0)
             };
             // If the parent has gone, the last message fails too.
             send(&crate::extract::extract(&mut file, &|typed| {

@@ -157,6 +157,14 @@ async fn an_anonymous_form_follows_the_bucket_policy_and_redirects() {
     let expected = format!("{target}?bucket=forms&key=up/a%20b&etag=%22");
     assert!(answer.header("location").starts_with(&expected));
 
+    let text = format!("{target}#r\u{e9}sum\u{e9}");
+    let mut accented = form("up/a b", field, &text);
+    accented.push(("content-disposition", text.clone()));
+    let answer = post(&client, &accented, b"x").await.expect(303);
+    assert!(answer.header("location").ends_with("#r\u{e9}sum\u{e9}"));
+    let stored = client.head("/forms/up/a b").await.expect(200);
+    assert_eq!(stored.header("content-disposition"), text);
+
     let tags = "<Tagging><TagSet><Tag><Key>a</Key><Value>b</Value></Tag></TagSet></Tagging>";
     let padding = "x".repeat(21 << 10);
     for (form, status) in [

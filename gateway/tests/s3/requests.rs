@@ -165,6 +165,23 @@ async fn standard_headers_are_stored_as_text() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn text_beyond_ascii_passes_from_a_query_into_a_header() {
+    let cluster = Cluster::start().await;
+    let client = cluster.bucket("bucket").await;
+    let text = "r\u{e9}sum\u{e9}-\u{65e5}";
+    let put =
+        call("PUT", "/bucket/key").query("x-amz-website-redirect-location", &format!("/{text}"));
+    client.send(put).await.expect(200);
+    let read = call("GET", "/bucket/key").query("response-content-disposition", text);
+    let read = client.send(read).await.expect(200);
+    assert_eq!(read.header("content-disposition"), text);
+    assert_eq!(
+        read.header("x-amz-website-redirect-location"),
+        format!("/{text}")
+    );
+}
+
+#[tokio::test(start_paused = true)]
 async fn headers_are_limited_by_size_not_by_number() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("bucket").await;

@@ -308,7 +308,7 @@ async fn a_query_ends_when_its_client_leaves_or_stops_reading() {
     ] {
         let cluster = Cluster::with(|settings| settings.s3.body.untaken = untaken).await;
         let (cluster, client) = with_table(cluster, table(200_000)).await;
-        let _connection = Some(unread(&client, query(&wide, "")).await).filter(|_| !leaves);
+        let _connection = (!leaves).then_some(unread(&client, query(&wide, "")).await);
         let is_cancelled = async || metric(&cluster, "queries_total", "cancelled") == 1;
         until("the query is cancelled", is_cancelled).await;
         assert_eq!(metric(&cluster, "queries_active", ""), 0);

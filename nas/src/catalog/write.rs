@@ -51,7 +51,7 @@ impl Writer<'_> {
             Record::Root(..) => Some(ROOT_RECORD),
             Record::Name { folder, .. } => Some(folder.inode),
         });
-        self.records = postcard::to_extend(record, take(&mut self.records))?;
+        postcard::to_extend(record, &mut self.records)?;
         if self.records.len() >= BLOCK {
             self.end_block()?;
         }
@@ -98,7 +98,7 @@ impl Writer<'_> {
         let mut hashes = Vec::new();
         let mut rows = Vec::new();
         let mut put = |rows: &mut Vec<_>| {
-            let part = zstd::bulk::compress(&postcard::to_stdvec(&take(rows))?, 3)?;
+            let part = zstd::bulk::compress(&postcard::to_vec(&take(rows))?, 3)?;
             hashes.push(self.put(&origins_name(hashes.len()), part)?);
             anyhow::Ok(())
         };
@@ -252,7 +252,7 @@ impl Volume {
         let ended_ms = Some(self.clock.now_ms());
         writer.end_block()?;
         writer.end_chunk()?;
-        let index = zstd::bulk::compress(&postcard::to_stdvec(&writer.blocks)?, 3)?;
+        let index = zstd::bulk::compress(&postcard::to_vec(&writer.blocks)?, 3)?;
         let manifest = Manifest {
             format: FORMAT,
             volume: self.config.id,

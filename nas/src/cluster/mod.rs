@@ -92,7 +92,10 @@ pub(crate) fn header<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> 
 
 pub(crate) fn headers<'a>(pairs: impl IntoIterator<Item = (&'a str, String)>) -> Result<HeaderMap> {
     let pair = |(name, value): (&str, String)| {
-        Ok((HeaderName::try_from(name)?, HeaderValue::try_from(value)?))
+        Ok((
+            HeaderName::try_from(name)?,
+            HeaderValue::from_bytes(value.as_bytes())?,
+        ))
     };
     pairs.into_iter().map(pair).collect()
 }

@@ -19,7 +19,9 @@ pub(super) struct Caller(pub(super) u32, u32);
 
 impl Caller {
     pub(super) fn of(request: &Request) -> Self {
-        Self(request.uid(), request.gid())
+        // Only an ID-mapped mount has no ids, and the volume does not allow one.
+        let id = |id: Option<u32>| id.unwrap_or(u32::MAX);
+        Self(id(request.uid()), id(request.gid()))
     }
 }
 

@@ -13,7 +13,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
 use std::time::Duration;
 
 use bytes::Bytes;
-use fuser::{BackingId, FileHandle, FopenFlags, OpenAccMode, OpenFlags, ReplyData};
+use fuser::{BackingId, FileHandle, FopenFlags, OpenAccMode, OpenFlags, ReplyData, Whence};
 use rustix::fs::SeekFrom;
 use rustix::io::Errno;
 
@@ -251,8 +251,8 @@ impl Mount {
     }
 
     /// `SEEK_DATA` and `SEEK_HOLE`. A stub has no holes.
-    pub(super) fn seek(&self, handle: FileHandle, offset: u64, whence: i32) -> io::Result<u64> {
-        match (self.source(handle)?, whence == libc::SEEK_DATA) {
+    pub(super) fn seek(&self, handle: FileHandle, offset: u64, whence: Whence) -> io::Result<u64> {
+        match (self.source(handle)?, whence == Whence::Data) {
             ((_, Some(stream)), _) if offset >= stream.object.size => Err(Errno::NXIO.into()),
             ((_, Some(_)), true) => Ok(offset),
             ((_, Some(stream)), false) => Ok(stream.object.size),

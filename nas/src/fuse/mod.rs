@@ -16,13 +16,13 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use fuser::{
-    BsdFileFlags, Errno, FileHandle, Filesystem, INodeNo, InitFlags, KernelConfig, LockOwner,
-    OpenAccMode, OpenFlags, RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory,
-    ReplyEmpty, ReplyEntry, ReplyLseek, ReplyOpen, ReplyStatfs, ReplyWrite, ReplyXattr, Request,
-    TimeOrNow, WriteFlags,
+    Errno, FallocateFlags, FileHandle, FileType, Filesystem, INodeNo, InitFlags, KernelConfig,
+    LockOwner, Mode, OpenAccMode, OpenFlags, Owner, RenameFlags, ReplyAttr, ReplyCreate, ReplyData,
+    ReplyDirectory, ReplyEmpty, ReplyEntry, ReplyLseek, ReplyOpen, ReplyStatfs, ReplyWrite,
+    ReplyXattr, Request, SecurityContext, SetAttr, Whence, WriteFlags, XattrFlags,
 };
 use parking_lot::RwLock;
 use rustix::fs::OFlags;
@@ -148,8 +148,12 @@ fn value(reply: ReplyXattr, size: u32, result: io::Result<Vec<u8>>) {
     });
 }
 
-fn creator(request: &Request, umask: u32) -> Creator {
-    let (user, group) = (request.uid(), request.gid());
+fn bits(mode: Mode) -> u32 {
+    mode.bits().into()
+}
+
+fn creator(owner: Owner, umask: Mode) -> Creator {
+    let (user, group, umask) = (owner.uid, owner.gid, bits(umask));
     Creator { user, group, umask }
 }
 
@@ -165,6 +169,9 @@ impl Filesystem for Overlay {
             | InitFlags::FUSE_PASSTHROUGH;
         let granted = wanted & config.capabilities();
         let _ = config.add_capabilities(granted);
+        // With the first, a short direct write fails with EIO instead of the cause, such as ENOSPC.
+        // With the second, the daemon would have to clear set-group-ID bits.
+        config.remove_capabilities(InitFlags::FUSE_ASYNC_DIO | InitFlags::FUSE_SETXATTR_EXT);
         let _ = config.set_max_write(1 << 20);
         // Reads of stubs occupy these slots while they wait, and closes of other files need them.
         let _ = config.set_max_background(4096);
@@ -192,27 +199,19 @@ impl Filesystem for Overlay {
         &self,
         request: &Request,
         node: INodeNo,
-        mode: Option<u32>,
-        user: Option<u32>,
-        group: Option<u32>,
-        size: Option<u64>,
-        atime: Option<TimeOrNow>,
-        mtime: Option<TimeOrNow>,
-        _: Option<SystemTime>,
+        wanted: SetAttr,
         _: Option<FileHandle>,
-        _: Option<SystemTime>,
-        _: Option<SystemTime>,
-        _: Option<SystemTime>,
-        _: Option<BsdFileFlags>,
+        _: bool,
         reply: ReplyAttr,
     ) {
+        let size = wanted.size;
         let change = Change {
-            mode,
-            user,
-            group,
+            mode: wanted.mode.map(bits),
+            user: wanted.uid,
+            group: wanted.gid,
             size,
-            atime,
-            mtime,
+            atime: wanted.atime,
+            mtime: wanted.mtime,
         };
         let caller = Caller::of(request);
         let apply = move |mount: &Mount| {
@@ -240,13 +239,16 @@ impl Filesystem for Overlay {
         request: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
-        umask: u32,
+        kind: FileType,
+        mode: Mode,
+        umask: Mode,
         device: u32,
+        owner: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyEntry,
     ) {
-        let new = New::Node(mode, device.into());
-        let creator = creator(request, umask);
+        let new = New::Node(attributes::type_bits(kind) | bits(mode), device.into());
+        let creator = creator(owner, umask);
         entry(
             reply,
             self.0.make(Caller::of(request), (parent, name), |it| {
@@ -260,12 +262,14 @@ impl Filesystem for Overlay {
         request: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
-        umask: u32,
+        mode: Mode,
+        umask: Mode,
+        owner: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyEntry,
     ) {
-        let new = New::Folder(mode);
-        let creator = creator(request, umask);
+        let new = New::Folder(bits(mode));
+        let creator = creator(owner, umask);
         entry(
             reply,
             self.0.make(Caller::of(request), (parent, name), |it| {
@@ -280,10 +284,12 @@ impl Filesystem for Overlay {
         parent: INodeNo,
         name: &OsStr,
         target: &Path,
+        owner: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyEntry,
     ) {
         let new = New::Link(target.as_os_str().as_bytes());
-        let creator = creator(request, 0);
+        let creator = creator(owner, Mode::empty());
         entry(
             reply,
             self.0.make(Caller::of(request), (parent, name), |it| {
@@ -332,6 +338,7 @@ impl Filesystem for Overlay {
         new_parent: INodeNo,
         new_name: &OsStr,
         flags: RenameFlags,
+        _: Option<Owner>,
         reply: ReplyEmpty,
     ) {
         done(
@@ -345,7 +352,7 @@ impl Filesystem for Overlay {
         );
     }
 
-    fn open(&self, request: &Request, node: INodeNo, flags: OpenFlags, reply: ReplyOpen) {
+    fn open(&self, request: &Request, node: INodeNo, flags: OpenFlags, _: bool, reply: ReplyOpen) {
         let writes = flags.acc_mode() != OpenAccMode::O_RDONLY;
         let caller = Caller::of(request);
         let open = move |mount: &Mount| {
@@ -384,9 +391,12 @@ impl Filesystem for Overlay {
         _: &Request,
         _: INodeNo,
         _: &OsStr,
-        _: u32,
-        _: u32,
-        _: i32,
+        _: Mode,
+        _: Mode,
+        _: OpenFlags,
+        _: bool,
+        _: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyCreate,
     ) {
         reply.error(Errno::ENOSYS);
@@ -443,10 +453,10 @@ impl Filesystem for Overlay {
         handle: FileHandle,
         offset: u64,
         len: u64,
-        mode: i32,
+        mode: FallocateFlags,
         reply: ReplyEmpty,
     ) {
-        let mode = rustix::fs::FallocateFlags::from_bits_retain(mode as u32);
+        let mode = rustix::fs::FallocateFlags::from_bits_retain(mode.bits().cast_unsigned());
         let allocate = move |file| rustix::fs::fallocate(linux::file(&file), mode, offset, len);
         self.with_data((handle, false), move |file| {
             done(reply, file.and_then(|file| Ok(allocate(file)?)));
@@ -458,11 +468,11 @@ impl Filesystem for Overlay {
         _: &Request,
         _: INodeNo,
         handle: FileHandle,
-        offset: i64,
-        whence: i32,
+        offset: u64,
+        whence: Whence,
         reply: ReplyLseek,
     ) {
-        respond!(reply, self.0.seek(handle, offset as u64, whence), at => reply.offset(at as i64));
+        respond!(reply, self.0.seek(handle, offset, whence), at => reply.offset(at));
     }
 
     fn fsync(
@@ -543,7 +553,7 @@ impl Filesystem for Overlay {
         value(
             reply,
             size,
-            self.0.attribute_names(node, request.uid() == 0),
+            self.0.attribute_names(node, request.uid() == Some(0)),
         );
     }
 
@@ -553,14 +563,18 @@ impl Filesystem for Overlay {
         node: INodeNo,
         name: &OsStr,
         value: &[u8],
-        flags: i32,
+        flags: XattrFlags,
         _: u32,
+        _: bool,
         reply: ReplyEmpty,
     ) {
         done(
             reply,
-            self.0
-                .set_attribute(Caller::of(request), (node, name), Some((value, flags))),
+            self.0.set_attribute(
+                Caller::of(request),
+                (node, name),
+                Some((value, flags.bits())),
+            ),
         );
     }
 

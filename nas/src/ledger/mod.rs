@@ -103,7 +103,7 @@ fn put<T: Serialize>(
     value: Option<&T>,
 ) -> Result<()> {
     match value {
-        Some(value) => drop(table.insert(at, postcard::to_stdvec(value)?.as_slice())?),
+        Some(value) => drop(table.insert(at, postcard::to_vec(value)?.as_slice())?),
         None => drop(table.remove(at)?),
     }
     Ok(())
@@ -487,7 +487,7 @@ mod tests {
             generation: 2,
         };
         let own = Known::new(Some(file), true);
-        assert_eq!(postcard::to_stdvec(&own).unwrap(), [1, 0xac, 2, 2, 1, 0]);
+        assert_eq!(postcard::to_vec(&own).unwrap(), [1, 0xac, 2, 2, 1, 0]);
         let edit = |edit: &mut Edit<'_>| {
             for number in 0..=PAGE {
                 edit.enter("a", &number.to_string(), own.clone())?;

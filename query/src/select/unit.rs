@@ -85,7 +85,7 @@ pub fn filter_unit(
     }
     let tail = pass.at;
     if matches!(plan.query().output(), Output::Aggregates) {
-        output = postcard::to_stdvec(&tally.aggregates).ok()?;
+        output = postcard::to_vec(&tally.aggregates).ok()?;
     }
     if output.len() > output_max || !reader.is_between_records() {
         return None;

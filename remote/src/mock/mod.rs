@@ -88,7 +88,7 @@ impl Drop for MockServer {
 pub fn response(status: u16, headers: &[(&str, &str)], body: impl Into<Bytes>) -> Response<Bytes> {
     let mut builder = Response::builder().status(status);
     for (name, value) in headers {
-        builder = builder.header(*name, *value);
+        builder = builder.header(*name, value.as_bytes());
     }
     builder
         .body(body.into())

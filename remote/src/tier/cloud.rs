@@ -60,7 +60,8 @@ pub(super) fn gcs(
     credentials: &Credentials,
     transport: Transport,
 ) -> Store {
-    let builder = GoogleCloudStorageBuilder::new();
+    // A batch would use the JSON API, which an endpoint need not have, and hide the error code.
+    let builder = GoogleCloudStorageBuilder::new().with_disable_bulk_delete(true);
     let builder = match credentials {
         // An empty token keeps the builder from looking for ambient credentials.
         Credentials::None => builder.with_bearer_token("").with_skip_signature(true),

@@ -20,7 +20,7 @@ use enfilade_storage_node::host::Host;
 use enfilade_storage_node::settings::Settings;
 use prometheus::Registry;
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use tokio::runtime::Runtime;
 
 use super::{KIB, Pattern};

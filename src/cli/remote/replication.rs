@@ -287,7 +287,7 @@ fn text(status: &ReplicationStatus) -> String {
 }
 
 fn rule_row(rule: &ReplicationRule) -> Vec<String> {
-    let prefix = Some(format!("{:?}", rule.prefix)).filter(|_| !rule.prefix.is_empty());
+    let prefix = (!rule.prefix.is_empty()).then(|| format!("{:?}", rule.prefix));
     let tags = rule
         .tags
         .iter()

@@ -23,7 +23,7 @@ fn table_within(rows: &[Vec<String>], width: Option<u16>) -> String {
         };
         let mut table = Table::new();
         table
-            .load_preset(presets::NOTHING)
+            .load_style(presets::NOTHING)
             .add_rows(rows.iter().map(cells));
         for column in table.column_iter_mut() {
             column.set_padding((0, 2));

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use enfilade_core::env::Env;
 use enfilade_gateway::access::{AccessObserver as _, AccessRecord};
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use super::Activity;
 use super::metrics::EXPORTED;

@@ -165,7 +165,8 @@ fn host_key() -> u64 {
 /// The key of the holder in an extended reservation report.
 pub(super) fn holder(report: &[u8; 4096]) -> u64 {
     let count = u16::from_le_bytes([report[5], report[6]]);
-    let mut registrants = report.chunks_exact(64).skip(1).take(count.into());
+    let (entries, _) = report.as_chunks::<64>();
+    let mut registrants = entries.iter().skip(1).take(count.into());
     let holder = registrants.find(|registrant| registrant[2] & 1 != 0);
     holder.map_or(0, |holder| number(&holder[8..]))
 }

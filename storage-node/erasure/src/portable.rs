@@ -95,9 +95,9 @@ fn load(bytes: &[u8]) -> (Half, Half) {
 /// Stores a chunk. Bytes past the end are dropped; they are zero, like the padded sources.
 fn store(bytes: &mut [u8], low: &Half, high: &Half, mode: Mode) {
     let mut values = [0; CHUNK_BYTES];
-    let words = values.chunks_exact_mut(size_of::<u64>());
-    for (bytes, word) in words.zip(low.iter().chain(high)) {
-        bytes.copy_from_slice(&word.to_le_bytes());
+    let (words, _) = values.as_chunks_mut();
+    for (bytes, word) in words.iter_mut().zip(low.iter().chain(high)) {
+        *bytes = word.to_le_bytes();
     }
     match mode {
         Mode::Set => bytes.copy_from_slice(&values[..bytes.len()]),

@@ -104,7 +104,7 @@ fn ring_alone(len: usize) -> Option<&'static Ring> {
     let less = |left: u32| left.checked_sub(1);
     let hasty = alone
         .hasty
-        .fetch_update(Ordering::Relaxed, Ordering::Relaxed, less);
+        .try_update(Ordering::Relaxed, Ordering::Relaxed, less);
     hasty.is_err().then_some(alone)
 }
 

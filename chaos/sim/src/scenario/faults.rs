@@ -10,7 +10,7 @@ use enfilade_storage_node::drive::DriveError;
 use enfilade_storage_node::drive::memory::Action;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::SliceRandom as _;
 use tokio::time::{Instant, sleep, sleep_until};
 

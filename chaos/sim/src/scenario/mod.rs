@@ -38,7 +38,7 @@ use enfilade_host::credentials::Token;
 use futures::future::try_join5;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio::time::{Instant, sleep};
 
 use self::live_import::LiveImport;

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use chaos_check::body::{self, Body, Reading};
 use chaos_check::history::{Action, Entry, Outcome};
 use futures::future::try_join_all;
-use rand::Rng;
+use rand::RngExt;
 use tokio::time::{Instant, sleep};
 
 use super::attributes::Attributes;

@@ -22,7 +22,7 @@ use enfilade_storage_node::drive::{
     Space,
 };
 use parking_lot::Mutex;
-use rand::Rng;
+use rand::RngExt;
 
 /// The longest time that a sync takes.
 const SYNC_MAX: Duration = Duration::from_millis(8);

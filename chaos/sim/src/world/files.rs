@@ -15,7 +15,7 @@ use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 
 use libc::c_int;
-use rand::Rng as _;
+use rand::RngExt as _;
 
 /// The state that would survive a power cut, by inode.
 #[derive(Default)]

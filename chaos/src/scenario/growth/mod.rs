@@ -16,7 +16,7 @@ use anyhow::Context;
 use clap::Args;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use serde::Deserialize;
 
 use super::Options;

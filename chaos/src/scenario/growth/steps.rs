@@ -79,7 +79,7 @@ impl Growth {
         let name = "drain to 5 enclosures";
         let free = self.without_replicas()?;
         let surplus = self.stage.cluster.enclosures()?.len() - LEFT;
-        let chosen = free.choose_multiple(&mut self.dice, surplus);
+        let chosen = free.sample(&mut self.dice, surplus);
         let chosen: Vec<u32> = chosen.copied().collect();
         ensure!(
             chosen.len() == surplus,

@@ -1,9 +1,12 @@
 //! The encoding of rows, commands and messages: a version byte, then postcard.
 //!
-//! Postcard's wire format is stable and documented (<https://postcard.jamesmunns.com>). Enum
+//! Postcard's wire format is stable and documented (<https://postcard.rs>). Enum
 //! variants are numbered by position: append new ones, and never remove or reorder any within a
 //! version. Readers reject unknown versions (PROTOCOLS 10).
 
+use std::convert::Infallible;
+
+use postcard::{DecodeError, DeserializerError, UnexpectedEnd};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use super::level::{Format, Level, version};
@@ -12,6 +15,9 @@ use super::level::{Format, Level, version};
 pub const VERSION: u8 = version(Format::Encoding, Level::FIRST);
 
 const SERIALIZABLE: &str = "postcard can serialize every encoded type";
+
+/// The error of postcard's functions that read a slice.
+pub(crate) type PostcardError = DeserializerError<UnexpectedEnd, Infallible>;
 
 /// The input is not a value of the expected type and version.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -48,14 +54,14 @@ pub enum EncodingError {
 pub fn encode<T: Serialize>(value: &T) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(encoded_len(value));
     bytes.push(VERSION);
-    postcard::to_extend(value, bytes).expect(SERIALIZABLE)
+    postcard::to_extend(value, &mut bytes).expect(SERIALIZABLE);
+    bytes
 }
 
 /// The length of the result of [`encode`], computed without copying the value.
 #[doc(hidden)]
 pub fn encoded_len<T: Serialize>(value: &T) -> usize {
-    let size = postcard::ser_flavors::Size::default();
-    1 + postcard::serialize_with_flavor::<_, _, usize>(value, size).expect(SERIALIZABLE)
+    1 + postcard::serialized_size(value).expect(SERIALIZABLE)
 }
 
 /// Decodes what [`encode`] wrote. Trailing bytes are an error.
@@ -70,7 +76,7 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, EncodingError> {
 pub(crate) fn decode_with_tail<T: DeserializeOwned, U: DeserializeOwned>(
     bytes: &[u8],
 ) -> Result<(T, Option<U>), EncodingError> {
-    let (value, rest) = postcard::take_from_bytes(body::<T>(bytes)?).map_err(malformed::<T>)?;
+    let (value, rest) = postcard::take_from_bytes(body::<T>(bytes)?).map_err(undecodable::<T>)?;
     let tail = (!rest.is_empty()).then(|| take_all(rest)).transpose()?;
     Ok((value, tail))
 }
@@ -79,7 +85,7 @@ pub(crate) fn decode_with_tail<T: DeserializeOwned, U: DeserializeOwned>(
 pub(crate) fn decode_start<'a, T: Deserialize<'a>>(
     bytes: &'a [u8],
 ) -> Result<(T, &'a [u8]), EncodingError> {
-    postcard::take_from_bytes(body::<T>(bytes)?).map_err(malformed::<T>)
+    postcard::take_from_bytes(body::<T>(bytes)?).map_err(undecodable::<T>)
 }
 
 /// Checks and strips the version byte.
@@ -93,9 +99,16 @@ fn body<T>(bytes: &[u8]) -> Result<&[u8], EncodingError> {
 }
 
 fn take_all<T: DeserializeOwned>(body: &[u8]) -> Result<T, EncodingError> {
-    match postcard::take_from_bytes(body).map_err(malformed::<T>)? {
+    match postcard::take_from_bytes(body).map_err(undecodable::<T>)? {
         (value, []) => Ok(value),
         (_, rest) => Err(malformed::<T>(format!("{} trailing bytes", rest.len()))),
+    }
+}
+
+fn undecodable<T>(error: PostcardError) -> EncodingError {
+    match error {
+        DeserializerError::Decode(DecodeError::Pop(_)) => malformed::<T>("the input ends early"),
+        error => malformed::<T>(format!("invalid value ({error})")),
     }
 }
 

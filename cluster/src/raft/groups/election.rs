@@ -9,11 +9,12 @@ use std::time::Duration;
 use enfilade_placement::PartitionId;
 use openraft::Raft;
 use openraft::errors::RaftError;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
+use openraft::raft::AppendEntriesRequest;
 
 use super::{Group, Groups};
 use crate::env::Clock;
 use crate::raft::catch_up::CatchUpTracker;
+use crate::raft::messages::AppendResponse;
 use crate::raft::state_machine::GroupState;
 use crate::raft::types::{TypeConfig, Vote};
 
@@ -138,10 +139,10 @@ impl Groups {
         &self,
         group: &Group,
         request: AppendEntriesRequest<TypeConfig>,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RaftError<TypeConfig>> {
+    ) -> Result<AppendResponse, RaftError<TypeConfig>> {
         let grown = !group.is_young();
         let answer = group.append(request).await?;
-        if grown && matches!(answer, AppendEntriesResponse::Conflict) {
+        if grown && matches!(answer, AppendResponse::Conflict) {
             tracing::error!(group = %group.id, "the metadata device lost acknowledged log \
                 entries; the replica will not vote until it has caught up");
             group.lose();

@@ -10,7 +10,7 @@ use enfilade_placement::{
     BucketId, ClusterId, EnclosureId, Epoch, Incarnation, IntentId, PartitionId, RequestId,
 };
 use openraft::entry::RaftEntry;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
+use openraft::raft::AppendEntriesRequest;
 use openraft::vote::RaftLeaderId;
 use openraft::{BasicNode, EntryPayload};
 use tempfile::TempDir;
@@ -23,6 +23,7 @@ use crate::api::root::Partition;
 use crate::env::Env;
 use crate::partition;
 use crate::raft::memory::MemoryStore;
+use crate::raft::messages::AppendResponse;
 use crate::raft::store::{LogStore, LogWrite, StateStore};
 use crate::raft::types::{Entry, LogId, Members, Position, TypeConfig, Vote};
 use crate::rows::{Rows, Txn};
@@ -130,7 +131,7 @@ impl Process {
             let group = groups.hold(*id).await.unwrap();
             assert!(group.is_young());
             let first = groups.beat(&group, word(0..3, 2)).await.unwrap();
-            assert_eq!(first, AppendEntriesResponse::Success);
+            assert_eq!(first, AppendResponse::Success);
             until("the replica has caught up", async || {
                 if group.is_young() {
                     groups.beat(&group, word(3..3, 2)).await.unwrap();
@@ -139,7 +140,7 @@ impl Process {
             })
             .await;
             let last = groups.beat(&group, word(3..6, 2)).await.unwrap();
-            assert_eq!(last, AppendEntriesResponse::Success);
+            assert_eq!(last, AppendResponse::Success);
         }
         groups.shutdown().await;
     }
@@ -168,7 +169,7 @@ async fn a_replica_that_lost_entries_does_not_stand_when_leases_have_run_out() {
     lost.raft.runtime_config().pre_vote(false);
     assert!(!lost.is_young(), "nobody told it yet");
     let told = groups.beat(&lost, word(6..6, 2)).await.unwrap();
-    assert_eq!(told, AppendEntriesResponse::Conflict);
+    assert_eq!(told, AppendResponse::Conflict);
     // One that lost nothing, and comes back later, stands again and again.
     let others = other.open().await;
     let well = others.get(ROOT).unwrap();
@@ -182,7 +183,7 @@ async fn a_replica_that_lost_entries_does_not_stand_when_leases_have_run_out() {
     until("the replica has caught up", async || {
         if lost.is_young() {
             let told = groups.beat(&lost, word(3..6, 5)).await.unwrap();
-            assert_eq!(told, AppendEntriesResponse::Success, "it stood");
+            assert_eq!(told, AppendResponse::Success, "it stood");
         }
         !lost.is_young()
     })
@@ -205,7 +206,7 @@ async fn what_one_group_lost_others_may_have_lost_that_no_leader_speaks_to() {
     let groups = process.open().await;
     let group = |id| groups.get(id).unwrap();
     let well = groups.beat(&group(led), word(6..6, 2)).await.unwrap();
-    assert_eq!(well, AppendEntriesResponse::Success);
+    assert_eq!(well, AppendResponse::Success);
     assert!(!group(silent).is_young());
     groups.beat(&group(ROOT), word(6..6, 2)).await.unwrap();
     assert!(group(silent).is_young() && !group(led).is_young());
@@ -231,21 +232,22 @@ async fn a_loss_that_could_not_be_written_down_is_known_when_the_storage_is_open
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_follower_has_no_timer_while_it_is_led_and_stands_when_its_leader_falls_silent() {
+async fn a_follower_stands_only_when_its_leader_falls_silent() {
     let process = Process::new();
     let groups = process.open().await;
     let group = groups.hold(ROOT).await.unwrap();
     groups.beat(&group, word(0..3, 2)).await.unwrap();
     group.grow().unwrap();
     group.raft.runtime_config().pre_vote(false);
-    let many_elections = || tokio::time::sleep(Duration::from_secs(5));
-    for _ in 0..2 {
+    let settings = &groups.parts.settings;
+    let many_elections = settings.election_max * 10;
+    for _ in 0..many_elections.div_duration_f32(settings.heartbeat) as u32 {
+        groups.beat(&group, word(3..3, 2)).await.unwrap();
         groups.keep_time();
-        many_elections().await;
-        assert_eq!(term(&group), 1, "it looked at the time by itself");
+        tokio::time::sleep(settings.heartbeat).await;
     }
-    groups.keep_time();
-    many_elections().await;
+    assert_eq!(term(&group), 1, "it stood while it was led");
+    tokio::time::sleep(many_elections).await;
     assert!(term(&group) > 1, "it did not stand");
     groups.shutdown().await;
 }

@@ -1,14 +1,15 @@
 //! Votes in an election that a leadership transfer started.
 //!
-//! Such a vote request overrides the lease of the leader that a voter follows. openraft lets it
-//! override any lease, so a delayed request could elect a second leader while a newer one still
-//! serves lease reads. Here it overrides only the lease of the leader that ordered the transfer.
+//! Such a vote request overrides the lease of the leader that ordered the transfer, and no other:
+//! a delayed request must not elect a second leader while a newer one serves lease reads. The
+//! request does not name that leader, so a voter takes it from the announcement of the transfer.
 
 use openraft::errors::{Fatal, RaftError};
-use openraft::raft::{TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse};
-use tokio::sync::{RwLock, RwLockReadGuard, watch};
+use openraft::raft::{TransferLeaderRequest, TransferLeaderResponse, VoteResponse};
+use tokio::sync::watch;
 
 use super::Group;
+use crate::raft::messages::VoteMessage;
 use crate::raft::types::{TypeConfig, Vote};
 
 /// The last leadership transfer that a replica knows of.
@@ -16,17 +17,9 @@ use crate::raft::types::{TypeConfig, Vote};
 pub(super) struct Transfer {
     /// The vote of the leader that ordered it, and its target.
     order: watch::Sender<Option<(Vote, u64)>>,
-    /// Held exclusively from the check of a vote request to the vote, so that the replica grants
-    /// no other leader a lease in between.
-    leases: RwLock<()>,
 }
 
 impl Group {
-    /// To be held while the replica handles a message of a leader.
-    pub(crate) async fn may_grant_lease(&self) -> RwLockReadGuard<'_, ()> {
-        self.transfer.leases.read().await
-    }
-
     /// Starts to transfer the leadership of this replica; whether it has started.
     pub(crate) async fn transfer_to(&self, target: u64) -> bool {
         let order = (self.metrics().vote, target);
@@ -53,10 +46,10 @@ impl Group {
     /// When the replica has stopped.
     pub(crate) async fn vote(
         &self,
-        mut request: VoteRequest<TypeConfig>,
+        request: VoteMessage,
     ) -> Result<VoteResponse<TypeConfig>, RaftError<TypeConfig>> {
         if !request.leadership_transfer {
-            return self.raft.vote(request).await;
+            return self.raft.vote(request.authorized_by(None)).await;
         }
         let candidate = request.vote.leader_id;
         let starts_election = |order: &Option<(Vote, u64)>| {
@@ -69,10 +62,8 @@ impl Group {
         let announced = async { orders.wait_for(starts_election).await.is_ok() };
         let _ = tokio::time::timeout(self.heartbeat, announced).await;
 
-        let _no_new_lease = self.transfer.leases.write().await;
-        let followed = self.raft.with_raft_state(|state| *state.vote_ref()).await?;
         let order = *self.transfer.order.borrow();
-        request.leadership_transfer = order == Some((followed, candidate.node_id));
-        self.raft.vote(request).await
+        let from = order.and_then(|(from, target)| (target == candidate.node_id).then_some(from));
+        self.raft.vote(request.authorized_by(from)).await
     }
 }

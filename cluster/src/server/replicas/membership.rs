@@ -112,7 +112,7 @@ fn members_of(group: &Group, silence_max: Duration) -> Members {
     let members = state.membership_config.membership();
     let last = state.last_log_index.unwrap_or(0);
     let progress = state.replication.clone().unwrap_or_default();
-    let behind = members.learner_ids().map(|id| {
+    let behind = members.non_write_voter_ids().map(|id| {
         let matched = progress.get(&id).cloned().flatten();
         let behind = matched.map_or(u64::MAX, |log_id| last.saturating_sub(log_id.index));
         (id, if answers(&id) { behind } else { u64::MAX })

@@ -5,7 +5,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use enfilade_core::testing::until;
 use enfilade_placement::{EnclosureId, PartitionId};
-use openraft::raft::VoteRequest;
 use tonic::Code;
 
 use super::harness::{Cluster, FIRST, bucket, get, put};
@@ -13,6 +12,7 @@ use super::replicas::{GROUPS, started};
 use crate::api::error::MetadataError;
 use crate::call::Call;
 use crate::client::call_replica;
+use crate::raft::messages::VoteMessage;
 use crate::raft::types::Vote;
 use crate::server::read::report;
 use crate::wire::{Envelope, Identity, Lane, Peers, dial_tcp};
@@ -147,7 +147,7 @@ async fn a_transfer_that_the_leader_did_not_order_overrides_no_lease() {
     let mut last = leader.last_applied.unwrap();
     last.index += 1000;
     for voter in [1, 2] {
-        let request = VoteRequest {
+        let request = VoteMessage {
             vote: Vote::new(leader.current_term + 1, 3),
             last_log_id: Some(last),
             leadership_transfer: true,

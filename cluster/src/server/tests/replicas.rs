@@ -391,7 +391,7 @@ async fn a_replica_that_does_not_answer_gets_no_vote_however_short_the_log_is() 
     let leader = cluster.leader(FIRST).await;
     let group = cluster.service(leader).groups().get(FIRST).unwrap();
     let members = || group.metrics().membership_config.membership().clone();
-    eventually(async || members().learner_ids().next().is_some()).await;
+    eventually(async || members().non_write_voter_ids().next().is_some()).await;
     // Long enough for many steps: it learns, and that is all.
     for number in 1..=50u128 {
         let outcome = put(&*client, bucket, "key", number, Bytes::new()).await;

@@ -210,7 +210,7 @@ impl RequestContext {
         context.extras.has_upload_headers = true;
         let account = account_of(access.bucket);
         for (name, value) in creation_headers(account, &upload.attributes.tags, &extensions) {
-            if let Ok(value) = HeaderValue::try_from(value) {
+            if let Ok(value) = HeaderValue::from_bytes(value.as_bytes()) {
                 context.extras.headers.insert(name, value);
             }
         }

@@ -191,7 +191,10 @@ impl Chunks {
                 continue;
             }
             lines.push(format!("{name}:{value}\n"));
-            trailers.append(name, HeaderValue::try_from(value).map_err(|_| invalid())?);
+            trailers.append(
+                name,
+                HeaderValue::from_bytes(value.as_bytes()).map_err(|_| invalid())?,
+            );
         }
         if let Some(chain) = self.chain.as_ref().filter(|_| !lines.is_empty()) {
             lines.sort_unstable();

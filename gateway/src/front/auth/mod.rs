@@ -1,7 +1,7 @@
 //! Authentication and authorization. Signatures are verified against the request exactly as the
 //! client sent it; [`decision`] then decides what the caller may do.
 //!
-//! The gateway verifies signatures itself because s3s 0.14 does it in the same step as parsing, so
+//! The gateway verifies signatures itself because s3s does it in the same step as parsing, so
 //! a request could not be normalized in between, and because s3s rejects some valid signing
 //! regions. No byte of the body is read here: [`Payload`] verifies the body as it streams.
 

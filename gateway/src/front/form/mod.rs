@@ -152,7 +152,8 @@ pub(crate) fn as_put(fields: &Fields) -> S3Result<(HeaderMap, Metadata)> {
             _ => continue,
         };
         let header = HeaderName::try_from(name).map_err(|_| invalid("has an invalid name"))?;
-        let text = HeaderValue::try_from(&value).map_err(|_| invalid("has control characters"))?;
+        let text = HeaderValue::from_bytes(value.as_bytes())
+            .map_err(|_| invalid("has control characters"))?;
         if headers.insert(header, text).is_some() {
             return Err(invalid("repeats another field"));
         }

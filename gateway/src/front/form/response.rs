@@ -51,7 +51,7 @@ pub(super) fn success(
         ("x-amz-checksum-sha1", output.checksum_sha1),
         ("x-amz-checksum-sha256", output.checksum_sha256),
     ] {
-        if let Some(Ok(value)) = value.map(HeaderValue::try_from) {
+        if let Some(Ok(value)) = value.map(|text| HeaderValue::from_bytes(text.as_bytes())) {
             response.headers_mut().insert(name, value);
         }
     }
@@ -60,7 +60,7 @@ pub(super) fn success(
 
 /// `target` with the bucket, key and ETag in its query; `None` unless it is an HTTP or HTTPS URL.
 fn redirect(target: &str, [bucket, key, etag]: [&str; 3]) -> Option<String> {
-    HeaderValue::try_from(target).ok()?;
+    HeaderValue::from_bytes(target.as_bytes()).ok()?;
     let (url, fragment) = target.split_at(target.find('#').unwrap_or(target.len()));
     let parsed = Uri::try_from(url).ok()?;
     if !matches!(parsed.scheme_str(), Some("http" | "https")) {

@@ -196,7 +196,8 @@ pub(super) fn hoist(head: &mut Head) -> S3Result<()> {
             continue;
         }
         let header = HeaderName::try_from(&name).map_err(|_| invalid_parameter(&name))?;
-        let value = HeaderValue::try_from(&pair.1).map_err(|_| invalid_parameter(&name))?;
+        let value =
+            HeaderValue::from_bytes(pair.1.as_bytes()).map_err(|_| invalid_parameter(&name))?;
         let entry = head.headers.try_entry(header).map_err(|_| too_large())?;
         if *entry.or_insert_with(|| value.clone()) != value {
             let text = format!("The query parameter {name} contradicts the header of that name");
@@ -216,7 +217,8 @@ pub(super) fn overrides(head: &Head, operation: &Operation) -> S3Result<HeaderMa
     {
         let header = name.strip_prefix("response-").filter(|_| !value.is_empty());
         if let Some(header) = OVERRIDABLE.into_iter().find(|one| Some(*one) == header) {
-            let value = HeaderValue::try_from(value).map_err(|_| invalid_parameter(name))?;
+            let value =
+                HeaderValue::from_bytes(value.as_bytes()).map_err(|_| invalid_parameter(name))?;
             overrides.insert(header, value);
         }
     }

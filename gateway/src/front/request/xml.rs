@@ -102,13 +102,13 @@ fn skipped_element(document: &[u8]) -> Option<String> {
             Event::Eof => return None,
             _ => continue,
         };
-        let name = std::str::from_utf8(start.name().into_inner()).ok()?;
+        let name = start.name().into_inner();
         let Some(known) = children else {
             children = Some(CHILDREN.iter().find(|row| row.0 == name)?.1);
             continue;
         };
         let content = reader.read_text(start.name()).ok()?;
-        let is_off = matches!(content.trim_ascii(), b"" | b"false" | b"Disabled");
+        let is_off = matches!(content.trim_ascii(), "" | "false" | "Disabled");
         if !known.contains(&name) && !is_off {
             return Some(name.to_owned());
         }
@@ -126,7 +126,7 @@ fn normalize(document: &[u8]) -> S3Result<Vec<u8>> {
         let event = match reader.read_event().map_err(malformed)? {
             Event::Eof => return Ok(writer.into_inner()),
             Event::DocType(_) => return Err(malformed("a DOCTYPE is not allowed")),
-            Event::CData(data) => text(std::str::from_utf8(&data).map_err(malformed)?),
+            Event::CData(data) => text(&data),
             Event::GeneralRef(name) => match name.resolve_char_ref().map_err(malformed)? {
                 Some(character) => text(character.encode_utf8(&mut [0; 4])),
                 None => Event::GeneralRef(name),

@@ -17,7 +17,7 @@ pub(super) fn described_by<const N: usize>(
 ) -> S3Result<RequestContext> {
     let mut context = context.clone();
     for (name, value) in headers {
-        let value = HeaderValue::from_str(value)
+        let value = HeaderValue::from_bytes(value.as_bytes())
             .map_err(|cause| errors::internal("failed to encode a policy condition", cause))?;
         context.extras.headers.insert(name, value);
     }

@@ -30,7 +30,7 @@ fn text(headers: &HeaderMap, name: HeaderName) -> Option<&str> {
 
 /// Adds a header unless its value is empty.
 fn add(headers: &mut HeaderMap, name: HeaderName, value: &str) {
-    if let Ok(value) = HeaderValue::from_str(value)
+    if let Ok(value) = HeaderValue::from_bytes(value.as_bytes())
         && !value.is_empty()
     {
         headers.insert(name, value);

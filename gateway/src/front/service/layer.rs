@@ -13,6 +13,7 @@ use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Versio
 use http_body::Frame;
 use http_body_util::StreamBody;
 use hyper::body::Incoming;
+use s3s::config::{S3Config, StaticConfigProvider};
 use s3s::service::{S3Service, S3ServiceBuilder};
 use s3s::{HttpError, HttpRequest, HttpResponse, S3Error, S3ErrorCode, S3Result};
 use tokio::sync::Semaphore;
@@ -79,7 +80,7 @@ impl Layer {
         let settings = &backend.settings;
         let anonymous_max = settings.connections_max.div_ceil(ANONYMOUS_SHARE);
         Self(Arc::new(Shared {
-            s3: S3ServiceBuilder::new(backend.clone()).build(),
+            s3: s3_service(backend),
             sts: Sts::new(),
             backend: backend.clone(),
             hosts: Hosts::new(&settings.domains),
@@ -183,7 +184,7 @@ impl Layer {
             Ok(Route::Served(response)) => response,
             Err(error) => error
                 .to_http_response()
-                .map_err(|error| HttpError::new(error.into()))?,
+                .map_err(|error| HttpError::from_std_error(error.into()))?,
         };
         if is_error(&response) {
             exchange.anonymous = None;
@@ -445,6 +446,16 @@ fn refuse_control() -> HttpResponse {
 
 fn is_error(response: &HttpResponse) -> bool {
     response.status().is_client_error() || response.status().is_server_error()
+}
+
+/// s3s without its checks of an upload's length, which the handlers make with S3's errors.
+pub(super) fn s3_service(backend: &Backend) -> S3Service {
+    let mut config = S3Config::default();
+    config.put_object_max_size = None;
+    config.normalize_content_length = false;
+    let mut builder = S3ServiceBuilder::new(backend.clone());
+    builder.set_config(Arc::new(StaticConfigProvider::new(Arc::new(config))));
+    builder.build()
 }
 
 /// Adds what s3s cannot produce to a response.

@@ -19,7 +19,6 @@ use enfilade_placement::{ClusterId, EnclosureId, Incarnation};
 use enfilade_storage_node::client::memory::MemoryNodes;
 use http::request::Parts;
 use http_body_util::BodyExt;
-use s3s::service::S3ServiceBuilder;
 use tokio::net::TcpListener;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -156,7 +155,7 @@ impl Fixture {
         request.extensions_mut().insert(context);
         *request.headers_mut() =
             http::HeaderMap::from_iter([(http::header::CONTENT_LENGTH, call.body.len().into())]);
-        let s3 = S3ServiceBuilder::new(self.gateway.backend.clone()).build();
+        let s3 = super::layer::s3_service(&self.gateway.backend);
         let response = s3.call(request.map(|()| call.body.into())).await.unwrap();
         let (parts, body) = response.into_parts();
         Answer {

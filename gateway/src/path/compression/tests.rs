@@ -10,8 +10,9 @@ const GOLDEN: &str = include_str!("../../compression/golden/blob-1.txt");
 
 /// Log lines, which compress to about a quarter.
 pub(crate) fn text(len: usize, seed: u64) -> Vec<u8> {
-    let line = |pair: &[u8]| format!("GET /bucket/key-{} took {} ms\n", pair[0], pair[1]);
-    let lines: String = noise(len / 8 + 2, seed).chunks_exact(2).map(line).collect();
+    let line = |pair: &[u8; 2]| format!("GET /bucket/key-{} took {} ms\n", pair[0], pair[1]);
+    let noise = noise(len / 8 + 2, seed);
+    let lines: String = noise.as_chunks().0.iter().map(line).collect();
     lines.as_bytes()[..len].to_vec()
 }
 

@@ -40,7 +40,7 @@ pub(crate) fn headers(record: &ObjectRecord) -> HeaderMap {
             .attributes
             .headers
             .get(name)
-            .map(HeaderValue::try_from)
+            .map(|text| HeaderValue::from_bytes(text.as_bytes()))
         {
             headers.insert(name, value);
         }

@@ -47,7 +47,8 @@ impl Element {
         // The bottom of the stack stands for the document.
         let mut current = Self::named(String::new(), roots.join(" or "), allows_controls);
         let mut open = Vec::new();
-        let mut reader = Reader::from_reader(document);
+        let document = str::from_utf8(document).map_err(|_| current.malformed("is not UTF-8"))?;
+        let mut reader = Reader::from_str(document);
         reader.config_mut().expand_empty_elements = true;
         let mut elements = 0;
         loop {
@@ -96,9 +97,7 @@ impl Element {
         if name.as_ref().len() > NAME_LEN_MAX {
             return Err(self.malformed("has an element whose name is too long"));
         }
-        let name = String::from_utf8_lossy(name.as_ref())
-            .escape_debug()
-            .to_string();
+        let name = name.as_ref().escape_debug().to_string();
         // Repeated elements are adjacent in practice; counting only those keeps parsing linear.
         let previous = self.children.last().filter(|last| last.name == name);
         let path = match previous {
@@ -116,8 +115,7 @@ impl Element {
         index.map_or(1, usize::from)
     }
 
-    fn append(&mut self, text: &[u8]) -> Parsed<()> {
-        let text = std::str::from_utf8(text).map_err(|_| self.malformed("is not UTF-8"))?;
+    fn append(&mut self, text: &str) -> Parsed<()> {
         // XML 1.0 cannot represent these, so no client could read the document back.
         let illegal = |c| matches!(c, '\0'..='\u{1f}' | '\u{fffe}' | '\u{ffff}');
         if !self.allows_controls
@@ -132,10 +130,10 @@ impl Element {
     fn append_reference(&mut self, name: &BytesRef<'_>) -> Parsed<()> {
         let character = name.resolve_char_ref();
         if let Some(character) = character.map_err(|cause| self.syntax(cause))? {
-            return self.append(character.encode_utf8(&mut [0; 4]).as_bytes());
+            return self.append(character.encode_utf8(&mut [0; 4]));
         }
-        match std::str::from_utf8(name).ok().and_then(resolve_xml_entity) {
-            Some(text) => self.append(text.as_bytes()),
+        match resolve_xml_entity(name) {
+            Some(text) => self.append(text),
             None => Err(self.malformed("contains an unknown entity")),
         }
     }

@@ -96,7 +96,7 @@ pub(super) fn headers(
     for (name, value) in pairs {
         let header = HeaderName::try_from(&name)
             .ok()
-            .zip(HeaderValue::try_from(value).ok());
+            .zip(HeaderValue::from_bytes(value.as_bytes()).ok());
         let invalid = || JobError::Failed(format!("{name:?} cannot be sent as a header"));
         let (name, value) = header.ok_or_else(invalid)?;
         headers.insert(name, value);

@@ -201,7 +201,7 @@ async fn a_later_write_stays_current_whoever_made_it() {
         for (is_lost, is_deleted) in [(false, false), (true, false), (false, true), (true, true)] {
             let (here, store) = start(is_versioned).await;
             here.put("k", "old").await;
-            let origin = Some(here.lost_origin("k").await).filter(|_| is_lost);
+            let origin = is_lost.then_some(here.lost_origin("k").await);
             here.tag("k").await;
             if is_deleted {
                 here.ok(here.call("DELETE", "k")).await;

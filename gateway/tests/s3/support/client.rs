@@ -313,7 +313,7 @@ fn request(call: &Call, headers: &[(String, String)], body: Bytes) -> Request<Fu
     let uri = format!("{}{mark}{query}", encode(&call.path, true));
     let mut request = Request::builder().method(call.method).uri(uri);
     for (name, value) in headers {
-        request = request.header(name.as_str(), value.as_str());
+        request = request.header(name.as_str(), value.as_bytes());
     }
     request.body(Full::new(body)).unwrap()
 }

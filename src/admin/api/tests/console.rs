@@ -62,7 +62,10 @@ impl Browser {
             .uri(target)
             .extension(self.client)
             .header("host", "node1:9001")
-            .header("cookie", format!("other=\u{e9}; {}", self.cookie))
+            .header(
+                "cookie",
+                format!("other=\u{e9}; {}", self.cookie).as_bytes(),
+            )
             .header("content-type", "text/html")
             .header("content-length", body.len());
         if let Some(token) = &self.csrf_token {

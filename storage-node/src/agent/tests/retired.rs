@@ -8,7 +8,6 @@ use enfilade_core::testing::until;
 use super::moves::{begin, now, sealed, until_moved};
 use super::ward::{Ward, open, root};
 use super::*;
-use crate::drive::Drive as _;
 
 impl Ward {
     /// Deletes the objects of blobs, and lets the grace pass.

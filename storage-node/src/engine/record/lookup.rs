@@ -31,8 +31,8 @@ impl FragmentChecksums<'_> {
     pub(crate) fn checksums(&self, first: u32, end: u32) -> Option<Vec<u32>> {
         let at = |block: u32| (block as usize).checked_mul(4);
         let sums = self.sums.get(at(first)?..at(end)?)?;
-        let sum = |four: &[u8]| four.try_into().map(u32::from_le_bytes).unwrap_or_default();
-        Some(sums.chunks_exact(4).map(sum).collect())
+        let (sums, _) = sums.as_chunks();
+        Some(sums.iter().copied().map(u32::from_le_bytes).collect())
     }
 }
 

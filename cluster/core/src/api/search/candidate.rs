@@ -55,7 +55,7 @@ impl<'a> Candidate<'a> {
     }
 
     /// The result of a read in place. After a failure, decoding the record reports the damage.
-    fn checked<T>(&self, read: postcard::Result<Option<T>>) -> Option<T> {
+    fn checked<T>(&self, read: Result<Option<T>, encoding::PostcardError>) -> Option<T> {
         read.unwrap_or_else(|_| self.record().and(None))
     }
 

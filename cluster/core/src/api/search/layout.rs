@@ -5,7 +5,7 @@
 use enfilade_placement::Stamp;
 use serde::Deserialize;
 
-use crate::api::encoding::{self, EncodingError};
+use crate::api::encoding::{self, EncodingError, PostcardError};
 use crate::api::extension::Extension;
 use crate::api::extracted::FieldValue;
 use crate::api::record::{Checksum, Lock, VersionKind};
@@ -51,7 +51,7 @@ impl<'a> Attributes<'a> {
         self,
         map: Map,
         select: impl Fn(&[u8]) -> bool,
-    ) -> postcard::Result<Option<&'a str>> {
+    ) -> Result<Option<&'a str>, PostcardError> {
         let mut rest = self.after_maps(map as usize)?;
         for _ in 0..take::<usize>(&mut rest)? {
             if select(take(&mut rest)?) {
@@ -63,7 +63,7 @@ impl<'a> Attributes<'a> {
     }
 
     /// The extracted field with this name.
-    pub(super) fn extracted(self, name: &str) -> postcard::Result<Option<FieldValue>> {
+    pub(super) fn extracted(self, name: &str) -> Result<Option<FieldValue>, PostcardError> {
         let mut rest = self.after_maps(Map::Tags as usize + 1)?;
         let (_lock, _checksum, _parts): (Lock, Option<Checksum>, Vec<u64>) = take(&mut rest)?;
         if take::<u32>(&mut rest)? != EXTENDED {
@@ -86,7 +86,7 @@ impl<'a> Attributes<'a> {
         Ok(None)
     }
 
-    fn after_maps(self, count: usize) -> postcard::Result<&'a [u8]> {
+    fn after_maps(self, count: usize) -> Result<&'a [u8], PostcardError> {
         let mut rest = self.0;
         for _ in 0..count {
             for _ in 0..take::<usize>(&mut rest)? {
@@ -98,7 +98,7 @@ impl<'a> Attributes<'a> {
 }
 
 /// Decodes a value from the start of `rest`, and advances past it.
-fn take<'a, T: Deserialize<'a>>(rest: &mut &'a [u8]) -> postcard::Result<T> {
+fn take<'a, T: Deserialize<'a>>(rest: &mut &'a [u8]) -> Result<T, PostcardError> {
     let value;
     (value, *rest) = postcard::take_from_bytes(rest)?;
     Ok(value)

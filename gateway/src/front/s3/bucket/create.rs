@@ -150,7 +150,10 @@ pub(crate) async fn create(
         created => created?,
     }
     let location = Some(format!("/{}", input.bucket));
-    Ok(S3Response::new(CreateBucketOutput { location }))
+    Ok(S3Response::new(CreateBucketOutput {
+        location,
+        bucket_arn: None,
+    }))
 }
 
 /// In its classic region, S3 lets the owner create a bucket again, which resets its ACL. Returns

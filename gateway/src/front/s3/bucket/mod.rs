@@ -191,6 +191,7 @@ pub(crate) async fn list(
         .filter(|bucket| after.as_ref().is_none_or(|after| bucket.name > *after))
         .take(usize::try_from(max).unwrap_or(0) + 1)
         .map(|bucket| dto::Bucket {
+            bucket_arn: None,
             bucket_region: Some(backend.settings.region.clone()),
             creation_date: Some(timestamp(bucket.created_ms)),
             name: Some(bucket.name.clone()),

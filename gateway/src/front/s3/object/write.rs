@@ -296,7 +296,7 @@ impl<'a> Target<'a> {
 
 /// Adds `x-amz-expiration` if a lifecycle rule expires the object.
 pub(super) fn add_expiration(expiration: Option<String>, headers: &mut HeaderMap) {
-    if let Some(Ok(value)) = expiration.map(HeaderValue::try_from) {
+    if let Some(Ok(value)) = expiration.map(|text| HeaderValue::from_bytes(text.as_bytes())) {
         headers.insert("x-amz-expiration", value);
     }
 }

@@ -5,7 +5,7 @@ use std::io::IoSlice;
 use super::returned::seal;
 use super::*;
 use crate::api::shape::Shape;
-use crate::drive::{Drive as _, Open};
+use crate::drive::Open;
 
 type Written = Vec<(Blob, Vec<Vec<Bytes>>)>;
 

@@ -42,7 +42,10 @@ pub(crate) async fn resolve_plus(
             version_id,
         }),
         Ok(value),
-    ) = (CopySource::parse(&spaced), HeaderValue::try_from(&spaced))
+    ) = (
+        CopySource::parse(&spaced),
+        HeaderValue::from_bytes(spaced.as_bytes()),
+    )
     else {
         return Ok(None);
     };
