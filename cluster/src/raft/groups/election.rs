@@ -3,7 +3,7 @@
 
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use enfilade_placement::PartitionId;
@@ -18,7 +18,7 @@ use crate::raft::messages::AppendResponse;
 use crate::raft::state_machine::GroupState;
 use crate::raft::types::{TypeConfig, Vote};
 
-/// Whether a replica may vote and campaign. The two conditions change independently; each change
+/// Whether a replica may vote and campaign. The conditions change independently; each change
 /// passes their combination to openraft.
 #[derive(Clone)]
 pub(super) struct Eligibility {
@@ -27,6 +27,8 @@ pub(super) struct Eligibility {
     pub(super) young: Arc<CatchUpTracker>,
     /// The time at which leases granted before the restart have expired.
     from: Duration,
+    /// Whether a leader was heard in the timer's last rounds, so that it does not campaign.
+    led: Arc<AtomicBool>,
     clock: Arc<dyn Clock>,
 }
 
@@ -43,6 +45,7 @@ impl Eligibility {
             raft,
             young,
             from,
+            led: Arc::default(),
             clock,
         };
         eligibility.settle();
@@ -58,9 +61,16 @@ impl Eligibility {
     /// the last one sees every change.
     pub(super) fn settle(&self) {
         self.young.tell(|young| {
-            let waits = self.clock.now() < self.from;
+            let waits = self.clock.now() < self.from || self.led.load(Ordering::Relaxed);
             self.raft.runtime_config().elect(!young && !waits);
         });
+    }
+
+    /// Records whether a leader was heard in the last rounds of the timer.
+    pub(super) fn set_led(&self, led: bool) {
+        if self.led.swap(led, Ordering::Relaxed) != led {
+            self.settle();
+        }
     }
 
     /// Waits until all leases granted before the restart have expired.

@@ -232,22 +232,21 @@ async fn a_loss_that_could_not_be_written_down_is_known_when_the_storage_is_open
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_follower_stands_only_when_its_leader_falls_silent() {
+async fn a_follower_has_no_timer_while_it_is_led_and_stands_when_its_leader_falls_silent() {
     let process = Process::new();
     let groups = process.open().await;
     let group = groups.hold(ROOT).await.unwrap();
     groups.beat(&group, word(0..3, 2)).await.unwrap();
     group.grow().unwrap();
     group.raft.runtime_config().pre_vote(false);
-    let settings = &groups.parts.settings;
-    let many_elections = settings.election_max * 10;
-    for _ in 0..many_elections.div_duration_f32(settings.heartbeat) as u32 {
-        groups.beat(&group, word(3..3, 2)).await.unwrap();
+    let many_elections = || tokio::time::sleep(Duration::from_secs(5));
+    for _ in 0..2 {
         groups.keep_time();
-        tokio::time::sleep(settings.heartbeat).await;
+        many_elections().await;
+        assert_eq!(term(&group), 1, "it looked at the time by itself");
     }
-    assert_eq!(term(&group), 1, "it stood while it was led");
-    tokio::time::sleep(many_elections).await;
+    groups.keep_time();
+    many_elections().await;
     assert!(term(&group) > 1, "it did not stand");
     groups.shutdown().await;
 }
