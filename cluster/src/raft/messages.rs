@@ -113,10 +113,10 @@ mod tests {
 
     #[test]
     fn an_append_result_keeps_its_released_encoding() {
-        let (log_id, hint) = (entry(7).unwrap(), None);
+        let log_id = entry(7).unwrap();
         for (result, released) in [
             (Ok(entry(9)), &[1, 0][..]),
-            (Err(AppendError::Conflict { log_id, hint }), &[1, 2]),
+            (Err(AppendError::Conflict { log_id, hint: None }), &[1, 2]),
             (Err(AppendError::HigherVote(leader())), &[1, 3, 4, 2, 1]),
         ] {
             assert_eq!(encode(&AppendResponse::from(result.clone())), released);

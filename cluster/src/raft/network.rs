@@ -253,7 +253,8 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         option: RPCOption,
     ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
         self.announced.commit(request.leader_commit);
-        let (vote, before) = (request.vote, request.prev_log_id);
+        let vote = request.vote;
+        let before = request.prev_log_id;
         if self.lane == Lane::Heartbeats && request.entries.is_empty() {
             let answer = self.beat(request, &option).await?;
             return Ok(answer.into_result(before, before)?);

@@ -153,8 +153,11 @@ fn bits(mode: Mode) -> u32 {
 }
 
 fn creator(owner: Owner, umask: Mode) -> Creator {
-    let (user, group, umask) = (owner.uid, owner.gid, bits(umask));
-    Creator { user, group, umask }
+    Creator {
+        user: owner.uid,
+        group: owner.gid,
+        umask: bits(umask),
+    }
 }
 
 impl Filesystem for Overlay {
