@@ -105,11 +105,11 @@ fn state(recovery: &Recovery) -> String {
     let time = std::time::UNIX_EPOCH + std::time::Duration::from_secs(recovery.backup_time);
     let time = humantime::format_rfc3339_seconds(time);
     match recovery.kept_seconds {
-        Some(0) => "recovery is complete: the cluster is no longer read-only\n\
+        Some(0) => "recovery has ended: the cluster is no longer read-only\n\
                     unreferenced data is freed once every shard has been compared\n"
             .to_owned(),
         Some(seconds) => format!(
-            "recovery is complete: the cluster is no longer read-only\n\
+            "recovery has ended: the cluster is no longer read-only\n\
              unreferenced data stays on the drives for another {}\n",
             duration(seconds)
         ),
@@ -233,4 +233,24 @@ async fn gone(args: &RestoreStatusArgs) -> Result<()> {
         );
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A recovery also ends after `--allow-lost-writes`, and its verdict is not kept.
+    #[test]
+    fn only_a_verdict_calls_a_restore_complete() {
+        for seconds in [0, 3600] {
+            let ended = Recovery {
+                state: "kept".to_owned(),
+                kept_seconds: Some(seconds),
+                ..Recovery::default()
+            };
+            let text = text(&ended);
+            assert!(text.starts_with("recovery has ended"), "{text}");
+            assert!(!text.contains("complete"), "{text}");
+        }
+    }
 }
