@@ -18,7 +18,7 @@ use rustix::fs::OFlags;
 pub(super) use self::next::PREFETCHED_BYTES_MAX;
 use self::open::OpenFile;
 use super::handle::FileHandle;
-use super::{Drive, DriveFile, FileSystemId, Open, Result, Space, sys};
+use super::{Drive, DriveError, DriveFile, FileSystemId, Open, Result, Space, sys};
 use crate::drive::superblock::{self, Superblock, SuperblockError};
 
 const LOCK: &str = "lock";
@@ -436,7 +436,8 @@ impl Drive for FileDrive {
         let mut flags = OFlags::empty();
         flags.set(OFlags::CREATE | OFlags::EXCL, how == Open::New);
         let path = self.at(name);
-        let file = FileHandle::open(&path, flags)?;
+        let file = FileHandle::open(&path, flags);
+        let file = file.map_err(|error| DriveError::of_name(name, error))?;
         let direct = FileHandle::open(&path, OFlags::DIRECT).ok();
         Ok(Arc::new(OpenFile::new(file, direct)))
     }
@@ -468,18 +469,20 @@ impl Drive for FileDrive {
     }
 
     fn rename(&self, from: &str, to: &str) -> Result<()> {
-        Ok(fs::rename(self.at(from), self.at(to))?)
+        fs::rename(self.at(from), self.at(to)).map_err(|error| DriveError::of_name(from, error))
     }
 
     fn remove(&self, name: &str) -> Result<()> {
-        Ok(fs::remove_file(self.at(name))?)
+        fs::remove_file(self.at(name)).map_err(|error| DriveError::of_name(name, error))
     }
 
     fn sync_folder(&self, folder: &str) -> Result<()> {
         if folder.is_empty() {
             return Ok(self.folder.sync_all()?);
         }
-        Ok(self.subfolder(folder)?.sync_all()?)
+        let opened = self.subfolder(folder);
+        let opened = opened.map_err(|error| DriveError::of_name(folder, error))?;
+        Ok(opened.sync_all()?)
     }
 
     fn sync_file_system(&self) -> Result<bool> {

@@ -64,6 +64,15 @@ impl DriveError {
         matches!(self, Self::Io(message) if lacks_descriptors(message))
     }
 
+    /// Classifies the error of an operation on the file or folder `name`.
+    fn of_name(name: &str, error: io::Error) -> Self {
+        match error.kind() {
+            io::ErrorKind::NotFound => Self::NotFound(name.to_owned()),
+            io::ErrorKind::AlreadyExists => Self::Exists(name.to_owned()),
+            _ => error.into(),
+        }
+    }
+
     /// Classifies a read error.
     fn of_read(error: io::Error) -> Self {
         match Errno::from_io_error(&error) {
@@ -77,8 +86,8 @@ impl From<io::Error> for DriveError {
     fn from(error: io::Error) -> Self {
         match error.kind() {
             io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => Self::NoSpace,
-            io::ErrorKind::NotFound => Self::NotFound(error.to_string()),
-            io::ErrorKind::AlreadyExists => Self::Exists(error.to_string()),
+            io::ErrorKind::NotFound => Self::NotFound("the file".to_owned()),
+            io::ErrorKind::AlreadyExists => Self::Exists("the file".to_owned()),
             _ => Self::Io(error.to_string()),
         }
     }

@@ -47,6 +47,22 @@ fn an_empty_missing_or_other_folder_is_gone_and_stays_as_it_is() {
 }
 
 #[test]
+fn an_error_names_the_file_that_is_missing_or_present() {
+    let folder = tempfile::tempdir().unwrap();
+    let drive = FileDrive::format(folder.path(), &block(5)).unwrap();
+    for failed in [
+        drive.open("absent", Open::Existing).map(drop),
+        drive.rename("absent", "other"),
+        drive.remove("absent"),
+        drive.sync_folder("absent"),
+    ] {
+        assert_eq!(failed.unwrap_err().to_string(), "absent does not exist");
+    }
+    let failed = drive.open(LOCK, Open::New).map(drop);
+    assert_eq!(failed.unwrap_err().to_string(), "lock already exists");
+}
+
+#[test]
 fn only_an_empty_folder_is_formatted() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("drive");
