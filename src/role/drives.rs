@@ -18,7 +18,7 @@ use enfilade_host::transport::Transport;
 use enfilade_net::Listener;
 use enfilade_placement::units::ByteSize;
 use enfilade_placement::{ClusterId, DriveId, EnclosureId, Generation, Incarnation};
-use enfilade_storage_node::agent::{Agent, DriveSpec, Shelf};
+use enfilade_storage_node::agent::{Agent, Condition, DriveSpec, Shelf};
 use enfilade_storage_node::api::{Nodes, ShardClient};
 use enfilade_storage_node::client::remote::{self, RemoteNodes};
 use enfilade_storage_node::drive::file::{FileDrive, file_system_of};
@@ -166,7 +166,7 @@ impl Node {
         }
         agent.ready().await;
         for (drive, condition) in agent.conditions() {
-            if let Some(reason) = condition.reason {
+            if let Some(reason) = obstacle(&condition) {
                 tracing::error!(%drive, state = ?condition.state, reason, "cannot serve a drive");
             }
         }
@@ -311,9 +311,38 @@ impl EmbeddedDrive {
     }
 }
 
+/// The reason that a drive is not served. A full or slow drive has a reason too, but is served.
+fn obstacle(condition: &Condition) -> Option<&str> {
+    let reason = condition.reason.as_deref();
+    reason.filter(|_| !condition.state.is_served())
+}
+
 #[cfg(test)]
 mod tests {
+    use enfilade_placement::DriveState;
+
     use super::*;
+
+    #[test]
+    fn a_drive_that_serves_reads_is_no_error_at_start_up() {
+        for (state, expected) in [
+            (DriveState::Full, None),
+            (DriveState::Slow, None),
+            (DriveState::Returned, None),
+            (DriveState::Failing, Some("why")),
+            (DriveState::Gone, Some("why")),
+            (DriveState::Foreign, Some("why")),
+        ] {
+            let condition = Condition {
+                state,
+                reason: Some("why".to_owned()),
+                twice: false,
+                capacity: 0,
+                used: 0,
+            };
+            assert_eq!(obstacle(&condition), expected, "{state:?}");
+        }
+    }
 
     #[test]
     fn a_folder_is_formatted_once_and_never_over_something_else() {
