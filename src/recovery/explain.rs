@@ -91,9 +91,10 @@ pub(crate) fn verdict(
              them"
         )),
         _ => Some(
-            "this covers records only: objects that were deleted or overwritten since may have \
-             lost their data. Before you finish, list them with `enfilade meta restore status \
-             --gone`; until then, a restore with --latest returns to the newest state"
+            "writes after the named time or backup are not restored, and objects that were \
+             deleted or overwritten since may have lost their data. Before you finish, list them \
+             with `enfilade meta restore status --newer` and `--gone`; until then, a restore with \
+             --latest returns to the newest state"
                 .to_owned(),
         ),
     };

@@ -135,6 +135,11 @@ async fn rehearse(data: &Path, backup: &Path, id: &str, objects: &Objects) {
     check(&cluster, objects).await;
     assert_eq!(keys(&report(&cluster, "--gone").await), ["deleted"]);
     eventually(|| names_unreadable(&cluster, "scratch/deleted")).await;
+    eventually(|| async {
+        let advice = admin(&cluster, "meta restore status").await["verdict"]["advice"].to_string();
+        advice.contains("writes after the named time or backup are not restored")
+    })
+    .await;
     admin(&cluster, "meta restore finish").await;
     let version = locate(&cluster, "data/out/secret").await["version_id"].clone();
     let delete = cluster.client().delete_object().bucket(BUCKET);
