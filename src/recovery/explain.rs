@@ -92,9 +92,10 @@ pub(crate) fn verdict(
         )),
         _ => Some(
             "writes after the named time or backup are not restored, and objects that were \
-             deleted or overwritten since may have lost their data. Before you finish, list them \
-             with `enfilade meta restore status --newer` and `--gone`; until then, a restore with \
-             --latest returns to the newest state"
+             deleted or overwritten since may have lost their data. Before you finish, list those \
+             objects with `enfilade meta restore status --gone`, and the data of later writes with \
+             `enfilade meta restore status --newer`, which cannot show inline objects, deletes or \
+             settings. Until you finish, a restore with --latest returns to the newest state"
                 .to_owned(),
         ),
     };

@@ -122,6 +122,20 @@ async fn names_unreadable(cluster: &Cluster, object: &str) -> bool {
     reasons.contains("unreadable, such as") && reasons.contains(object)
 }
 
+/// Runs each command that the verdict quotes, as it is typed there.
+async fn run_advised_commands(cluster: &Cluster) {
+    let status = admin(cluster, "meta restore status").await;
+    let advice = status["verdict"]["advice"].as_str().unwrap();
+    let quoted = advice.split('`').skip(1).step_by(2);
+    let flags = quoted.map(|command| command.strip_prefix("enfilade meta restore status "));
+    let flags: Option<Vec<_>> = flags.collect();
+    let flags = flags.unwrap_or_else(|| panic!("not a whole command in: {advice}"));
+    assert_eq!(flags.len(), 2, "{advice}");
+    for flag in flags {
+        report(cluster, flag).await;
+    }
+}
+
 /// Restores a copy of the stopped cluster, and deletes there what only a tier holds.
 async fn rehearse(data: &Path, backup: &Path, id: &str, objects: &Objects) {
     let folder = tempfile::tempdir().unwrap();
@@ -140,6 +154,7 @@ async fn rehearse(data: &Path, backup: &Path, id: &str, objects: &Objects) {
         advice.contains("writes after the named time or backup are not restored")
     })
     .await;
+    run_advised_commands(&cluster).await;
     admin(&cluster, "meta restore finish").await;
     let version = locate(&cluster, "data/out/secret").await["version_id"].clone();
     let delete = cluster.client().delete_object().bucket(BUCKET);
