@@ -469,7 +469,16 @@ impl Drive for FileDrive {
     }
 
     fn rename(&self, from: &str, to: &str) -> Result<()> {
-        fs::rename(self.at(from), self.at(to)).map_err(|error| DriveError::of_name(from, error))
+        let source = self.at(from);
+        fs::rename(&source, self.at(to)).map_err(|error| {
+            let name = match error.kind() {
+                // The system reports a missing source and a missing folder of the target alike.
+                io::ErrorKind::NotFound if !source.exists() => from,
+                io::ErrorKind::NotFound => to.rsplit_once('/').map_or(to, |(folder, _)| folder),
+                _ => to,
+            };
+            DriveError::of_name(name, error)
+        })
     }
 
     fn remove(&self, name: &str) -> Result<()> {

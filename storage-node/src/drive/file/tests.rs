@@ -53,6 +53,8 @@ fn an_error_names_the_file_that_is_missing_or_present() {
     for failed in [
         drive.open("absent", Open::Existing).map(drop),
         drive.rename("absent", "other"),
+        drive.rename("absent", "missing/other"),
+        drive.rename(LOCK, "absent/other"),
         drive.remove("absent"),
         drive.sync_folder("absent"),
     ] {
