@@ -168,6 +168,46 @@ async fn any_signing_region_is_accepted_and_verified() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn only_the_whole_signature_is_accepted() {
+    let cluster = Cluster::start().await;
+    let client = cluster.bucket("bucket").await;
+    for (digits, suffix, status) in [
+        (64, "", 200),
+        (0, "", 403),
+        (62, "", 403),
+        (63, "", 403),
+        (63, "g", 403),
+        (64, "00", 403),
+    ] {
+        let mut request = client.signed(&call("GET", "/bucket"));
+        let headers = request.headers_mut();
+        let authorization = headers["authorization"].to_str().unwrap();
+        let (fields, signature) = authorization.split_once("Signature=").unwrap();
+        let changed = format!("{fields}Signature={}{suffix}", &signature[..digits]);
+        headers.insert("authorization", changed.parse().unwrap());
+        client.exchange(request).await.expect(status);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn white_space_in_a_signed_header_counts_as_one_space() {
+    let cluster = Cluster::start().await;
+    let client = cluster.bucket("bucket").await;
+    for (signed, sent, status) in [
+        ("a b c", "a  b \t c", 200),
+        ("a b", "a\u{a0} b", 200),
+        ("a b", "a\u{2003}b", 200),
+        ("a b", "ab", 403),
+        ("ab", "a b", 403),
+    ] {
+        let mut request = client.signed(&call("GET", "/bucket").header("x-note", signed));
+        let sent = http::HeaderValue::from_bytes(sent.as_bytes()).unwrap();
+        request.headers_mut().insert("x-note", sent);
+        client.exchange(request).await.expect(status);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_header_cannot_be_added_by_extending_the_list_of_signed_headers() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("bucket").await;
