@@ -152,8 +152,8 @@ impl RequestContext {
     /// satisfy a condition.
     fn drop_ignored_tags(&mut self) {
         let headers = &mut self.extras.headers;
-        let directive = headers.get("x-amz-tagging-directive");
-        if self.operation.is_copy() && directive.is_none_or(|value| value != "REPLACE") {
+        let directive = || headers.get("x-amz-tagging-directive");
+        if self.operation.is_copy() && directive().is_none_or(|value| value != "REPLACE") {
             headers.remove("x-amz-tagging");
         }
     }

@@ -47,7 +47,10 @@ impl Chain {
     fn end_chunk(&mut self) -> S3Result<()> {
         let hash = hex::encode(std::mem::replace(&mut self.hasher, Sha256::new()).finish());
         let lines = format!("{}\n{EMPTY_SHA256}\n{hash}", self.previous);
-        if !self.signer.verifies("-PAYLOAD", &lines, &self.claimed) {
+        if !self
+            .signer
+            .verifies("-PAYLOAD", lines.as_bytes(), &self.claimed)
+        {
             return Err(mismatch("a chunk"));
         }
         self.previous = std::mem::take(&mut self.claimed);
@@ -57,7 +60,10 @@ impl Chain {
     fn verify_trailers(&self, canonical: &str, signature: &str) -> S3Result<()> {
         let hash = hex::encode(sha2::Sha256::digest(canonical));
         let lines = format!("{}\n{hash}", self.previous);
-        match self.signer.verifies("-TRAILER", &lines, signature) {
+        match self
+            .signer
+            .verifies("-TRAILER", lines.as_bytes(), signature)
+        {
             true => Ok(()),
             false => Err(mismatch("the trailers")),
         }

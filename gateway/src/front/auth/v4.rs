@@ -32,6 +32,9 @@ const SIGNATURE: &str = "X-Amz-Signature";
 /// `x-amz-*` headers that need no signature: the payload hash, and one that CloudFront adds.
 const EXEMPT: [&str; 2] = [CONTENT_SHA256, "x-amz-cf-id"];
 
+/// The initial capacity of a canonical request, which suffices for most.
+const CANONICAL_CAPACITY: usize = 1024;
+
 /// The service that a request is addressed to.
 #[derive(Clone, Copy)]
 pub(super) enum Service<'a> {
@@ -70,10 +73,14 @@ pub(super) struct Signer {
 
 impl Signer {
     /// Whether `signature` signs `lines`. `kind` is the suffix of the algorithm's name.
-    pub(super) fn verifies(&self, kind: &str, lines: &str, signature: &str) -> bool {
-        let text = format!("{ALGORITHM}{kind}\n{}\n{lines}", self.context);
-        let mac = self.key.clone().chain_update(text);
-        hex::decode(signature).is_ok_and(|signature| mac.verify_slice(&signature).is_ok())
+    pub(super) fn verifies(&self, kind: &str, lines: &[u8], signature: &str) -> bool {
+        let mut mac = self.key.clone();
+        for text in [ALGORITHM, kind, "\n", &self.context, "\n"] {
+            mac.update(text.as_bytes());
+        }
+        mac.update(lines);
+        let mut claimed = [0; 32];
+        hex::decode_to_slice(signature, &mut claimed).is_ok() && mac.verify_slice(&claimed).is_ok()
     }
 }
 
@@ -192,19 +199,25 @@ impl Signature<'_> {
     fn verify(&self, keys: Keys<'_>, head: &Head, payloads: &[&str]) -> S3Result<(Signed, Signer)> {
         let (signed, signer) = self.signer(keys)?;
         let names = self.header_names(head)?;
-        let list = names.join(";");
         let matches = |path: &str, query: &str, spaces: Spaces, payload: &str| {
-            let hash = Sha256::new()
-                .chain_update(format!("{}\n{path}\n{query}\n", head.method))
-                .chain_update(canonical_headers(head, &names, spaces))
-                .chain_update(format!("\n{list}\n{payload}"));
-            signer.verifies("", &hex::encode(hash.finalize()), self.value)
+            let mut text = Vec::with_capacity(CANONICAL_CAPACITY);
+            push_joined(&mut text, [head.method.as_str(), path, query], b'\n');
+            text.push(b'\n');
+            push_headers(&mut text, head, &names, spaces);
+            text.push(b'\n');
+            push_joined(&mut text, &names, b';');
+            text.push(b'\n');
+            text.extend_from_slice(payload.as_bytes());
+            let mut hash = [0; 64];
+            hex::encode_to_slice(Sha256::digest(text), &mut hash).expect("SHA-256 has 64 digits");
+            signer.verifies("", &hash, self.value)
         };
+        let encoded_path = uri::encode_path(&head.path);
         for order in [ValueOrder::Sorted, ValueOrder::AsSent] {
             let pairs = head.query.iter().filter(|(name, _)| name != SIGNATURE);
             let query = uri::encode_query(pairs, order);
             // Clients that leave reserved characters in the path unescaped sign them unescaped.
-            for path in [&uri::encode_path(&head.path), &head.raw_path] {
+            for path in [&*encoded_path, &*head.raw_path] {
                 for spaces in [Spaces::Ascii, Spaces::Unicode] {
                     if payloads
                         .iter()
@@ -220,10 +233,12 @@ impl Signature<'_> {
 
     /// Derives the signing key. Any region is accepted.
     fn signer(&self, keys: Keys<'_>) -> S3Result<(Signed, Signer)> {
-        let parts: Vec<&str> = self.credential.rsplitn(5, '/').collect();
+        let mut parts = self.credential.rsplitn(5, '/');
         let service = self.service.name();
-        let (day, access_key) = match parts[..] {
-            ["aws4_request", named, _, day, key] if named == service => (day, key),
+        let (day, access_key) = match std::array::from_fn(|_| parts.next()) {
+            [Some("aws4_request"), Some(named), _, Some(day), Some(key)] if named == service => {
+                (day, key)
+            }
             _ => {
                 let text = format!("The credential must be KEY/DATE/REGION/{service}/aws4_request");
                 return Err(malformed(&text));
@@ -236,7 +251,7 @@ impl Signature<'_> {
         let credential = keys(access_key)?;
         let scope = &self.credential[access_key.len() + 1..];
         let key = signing_key(&credential.secret_key, scope);
-        let context = format!("{time}\n{scope}");
+        let context = [time.as_str(), scope].join("\n");
         let signed = Signed {
             caller: credential.caller,
             version: ALGORITHM,
@@ -281,25 +296,34 @@ enum Spaces {
     Unicode,
 }
 
-fn canonical_headers(head: &Head, names: &[&str], spaces: Spaces) -> Vec<u8> {
-    let mut text = Vec::with_capacity(256);
+/// Appends the canonical form of the signed headers, one line each.
+fn push_headers(text: &mut Vec<u8>, head: &Head, names: &[&str], spaces: Spaces) {
     for name in names {
         text.extend_from_slice(name.as_bytes());
         for (index, value) in head.headers.get_all(*name).iter().enumerate() {
             text.push(if index == 0 { b':' } else { b',' });
             let bytes = value.as_bytes();
-            let mut words: Vec<&[u8]> = match (spaces, std::str::from_utf8(bytes)) {
-                (Spaces::Unicode, Ok(value)) => {
-                    value.split_whitespace().map(str::as_bytes).collect()
-                }
-                _ => bytes.split(u8::is_ascii_whitespace).collect(),
-            };
-            words.retain(|word| !word.is_empty());
-            text.extend(words.join(&b' '));
+            if let Spaces::Unicode = spaces
+                && let Ok(value) = std::str::from_utf8(bytes)
+            {
+                push_joined(text, value.split_whitespace(), b' ');
+            } else {
+                let words = bytes.split(u8::is_ascii_whitespace);
+                push_joined(text, words.filter(|word| !word.is_empty()), b' ');
+            }
         }
         text.push(b'\n');
     }
-    text
+}
+
+/// Appends `parts` with a separator between them. Unlike `join`, it does not allocate.
+fn push_joined(text: &mut Vec<u8>, parts: impl IntoIterator<Item: AsRef<[u8]>>, separator: u8) {
+    for (index, part) in parts.into_iter().enumerate() {
+        if index > 0 {
+            text.push(separator);
+        }
+        text.extend_from_slice(part.as_ref());
+    }
 }
 
 /// The time in `x-amz-date`, in seconds of Unix time.

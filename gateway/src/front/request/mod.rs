@@ -187,7 +187,10 @@ impl Head {
 
     /// The first value of a header, if it is UTF-8.
     pub(crate) fn header(&self, name: &str) -> Option<&str> {
-        std::str::from_utf8(self.headers.get(name)?.as_bytes()).ok()
+        // Comparing a request's few names costs less than validating and hashing `name`.
+        let mut headers = self.headers.iter();
+        let (_, value) = headers.find(|(key, _)| key.as_str().eq_ignore_ascii_case(name))?;
+        std::str::from_utf8(value.as_bytes()).ok()
     }
 
     /// A header, or the query parameter that stands for it in a presigned URL.
@@ -234,7 +237,7 @@ impl Head {
     ) -> S3Result<(Request<()>, Extras)> {
         let parameters = operation.parameters(self)?;
         let query = uri::encode_query(parameters.iter(), uri::ValueOrder::Sorted);
-        let target = Uri::try_from(format!("{}?{query}", self.path_style()));
+        let target = Uri::try_from([self.path_style(), query].join("?"));
         let overrides = headers::overrides(self, operation)?;
         headers::hoist(self)?;
         let headers = headers::filter(&self.headers, operation, ignored)?;

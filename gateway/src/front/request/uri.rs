@@ -1,5 +1,7 @@
 //! Percent-encoding of paths and queries.
 
+use std::borrow::Cow;
+
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 
 /// The bytes to escape in a query: all but the unreserved characters of RFC 3986.
@@ -25,8 +27,8 @@ pub(super) fn decode_query(query: &str) -> Vec<(String, String)> {
 }
 
 /// The canonical form of a decoded path.
-pub(crate) fn encode_path(path: &str) -> String {
-    encode(path, PATH)
+pub(crate) fn encode_path(path: &str) -> Cow<'_, str> {
+    utf8_percent_encode(path, PATH).into()
 }
 
 /// A key as the end of a URL. Clients would resolve `.` and `..` between unescaped slashes.

@@ -29,7 +29,7 @@ pub(crate) struct Exchange {
     pub(crate) trail: Trail,
     pub(crate) observers: Arc<Observers>,
     pub(crate) env: Env,
-    pub(crate) metrics: Metrics,
+    pub(crate) metrics: Arc<Metrics>,
     pub(crate) began: Duration,
     /// The name of the operation, once it is known.
     pub(crate) operation: Option<&'static str>,
@@ -201,7 +201,7 @@ mod tests {
             trail: Trail::recording(),
             observers: Arc::default(),
             env: Env::real(),
-            metrics: Metrics::new(&Registry::new()).unwrap(),
+            metrics: Arc::new(Metrics::new(&Registry::new()).unwrap()),
             began: Duration::ZERO,
             operation: None,
             arrival: BodyProgress::default(),

@@ -14,6 +14,7 @@ use http_body::Frame;
 use http_body_util::StreamBody;
 use hyper::body::Incoming;
 use s3s::config::{S3Config, StaticConfigProvider};
+use s3s::header::{X_AMZ_ID_2, X_AMZ_REQUEST_ID};
 use s3s::service::{S3Service, S3ServiceBuilder};
 use s3s::{HttpError, HttpRequest, HttpResponse, S3Error, S3ErrorCode, S3Result};
 use tokio::sync::Semaphore;
@@ -54,7 +55,7 @@ struct Shared {
     anonymous_xml_budget: Budget,
     /// One permit for each anonymous request or form upload in flight.
     anonymous_requests: Arc<Semaphore>,
-    metrics: Metrics,
+    metrics: Arc<Metrics>,
     pacer: Pacer,
     observers: ArcSwap<Observers>,
 }
@@ -87,7 +88,7 @@ impl Layer {
             xml_budget: Budget::new(xml::BUDGET),
             anonymous_xml_budget: Budget::new(xml::BUDGET / ANONYMOUS_SHARE),
             anonymous_requests: Arc::new(Semaphore::new(anonymous_max)),
-            metrics,
+            metrics: Arc::new(metrics),
             pacer,
             observers: ArcSwap::default(),
         }))
@@ -120,7 +121,7 @@ impl Layer {
             trail,
             observers,
             env: env.clone(),
-            metrics: self.0.metrics.clone(),
+            metrics: Arc::clone(&self.0.metrics),
             began: env.clock.now(),
             operation: None,
             arrival: BodyProgress::default(),
@@ -128,7 +129,7 @@ impl Layer {
             anonymous: None,
             _in_flight: self.0.pacer.request(),
         };
-        (exchange, format!("{id:016X}"))
+        (exchange, hex::encode_upper(id.to_be_bytes()))
     }
 
     /// Records a request that the server refuses by itself, and adds its ID to the response.
@@ -499,7 +500,7 @@ fn identify_error(response: &mut HttpResponse, request_id: &str) {
 fn identify(headers: &mut HeaderMap, request_id: &str) {
     headers.insert(SERVER, HeaderValue::from_static("Enfilade"));
     if let Ok(id) = HeaderValue::try_from(request_id) {
-        headers.insert("x-amz-id-2", id.clone());
-        headers.insert("x-amz-request-id", id);
+        headers.insert(X_AMZ_ID_2, id.clone());
+        headers.insert(X_AMZ_REQUEST_ID, id);
     }
 }

@@ -3,6 +3,7 @@
 use http::header::USER_AGENT;
 use http::{HeaderValue, Request};
 use s3s::HttpResponse;
+use s3s::header::X_AMZ_VERSION_ID;
 
 use crate::front::access::{AccessRecord, KEY_LEN_MAX, SOURCE_LEN_MAX, TEXT_LEN_MAX, bounded};
 use crate::front::request::{Head, RequestContext};
@@ -49,7 +50,7 @@ pub(super) fn document(record: &mut AccessRecord, context: &RequestContext) {
 /// Notes the version and the error code that a response names.
 pub(super) fn result(record: &mut AccessRecord, response: &HttpResponse) {
     if record.version_id.is_none() {
-        record.version_id = response.headers().get("x-amz-version-id").map(text);
+        record.version_id = response.headers().get(X_AMZ_VERSION_ID).map(text);
     }
     if response.status().as_u16() >= 400 {
         record.error = response.body().bytes().and_then(|body| error_code(&body));

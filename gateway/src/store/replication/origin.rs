@@ -68,10 +68,9 @@ fn precedes(this: &ReplicaOrigin, other: &ReplicaOrigin) -> bool {
 }
 
 pub(crate) fn to_text(origin: &ReplicaOrigin) -> String {
-    format!(
-        "{}/{}/{}",
-        origin.cluster, origin.version, origin.modified_ms
-    )
+    // Every HEAD response has an origin, and `format!` would grow its buffer several times.
+    let modified_ms = origin.modified_ms.to_string();
+    [&*origin.cluster, &origin.version, &modified_ms].join("/")
 }
 
 pub(crate) fn to_header(origin: &ReplicaOrigin) -> Option<HeaderValue> {

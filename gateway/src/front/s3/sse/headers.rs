@@ -52,7 +52,7 @@ impl CustomerKey {
     }
 
     fn parse(headers: &HeaderMap, names: [&str; 3], private: bool) -> S3Result<Option<Self>> {
-        if !names.iter().any(|name| headers.contains_key(*name)) {
+        if !headers.keys().any(|name| names.contains(&name.as_str())) {
             return Ok(None);
         }
         if !private {
