@@ -90,14 +90,15 @@ pub(crate) fn verdict(
             "unless those changes are damaged, a restore with --latest --replace {cluster} loads \
              them"
         )),
-        _ => Some(
+        _ => Some(format!(
             "writes after the named time or backup are not restored, and objects that were \
              deleted or overwritten since may have lost their data. Before you finish, list those \
              objects with `enfilade meta restore status --gone`, and the data of later writes with \
              `enfilade meta restore status --newer`, which cannot show inline objects, deletes or \
-             settings. Until you finish, a restore with --latest returns to the newest state"
-                .to_owned(),
-        ),
+             settings. Until you finish, you can return to the newest state: stop the cluster, \
+             and restore with --latest --replace {cluster} on the node with the newest saved \
+             changes"
+        )),
     };
     Verdict {
         state: match verdict.completeness {

@@ -131,6 +131,7 @@ async fn run_advised_commands(cluster: &Cluster) {
     let flags: Option<Vec<_>> = flags.collect();
     let flags = flags.unwrap_or_else(|| panic!("not a whole command in: {advice}"));
     assert_eq!(flags.len(), 2, "{advice}");
+    assert!(advice.contains("--latest --replace"), "{advice}");
     for flag in flags {
         report(cluster, flag).await;
     }
