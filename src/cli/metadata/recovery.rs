@@ -24,7 +24,7 @@ pub enum RestoreStep {
 /// Flags of `meta restore status`.
 #[derive(Debug, Clone, Args)]
 pub struct RestoreStatusArgs {
-    /// Lists blobs on drives that no record references, because they are newer than the backup.
+    /// Lists blobs on drives that no record references: of later writes, or of failed uploads.
     #[arg(long)]
     pub newer: bool,
     /// Lists the objects whose data is neither on the drives nor in a known remote copy.
@@ -102,8 +102,15 @@ fn text(recovery: &Recovery) -> String {
 
 fn state(recovery: &Recovery) -> String {
     let (told, drives) = (recovery.drives_told, recovery.drives);
-    let time = std::time::UNIX_EPOCH + std::time::Duration::from_secs(recovery.backup_time);
-    let time = humantime::format_rfc3339_seconds(time);
+    let origin = match recovery.backup_time {
+        // A surviving store does not record when it last changed.
+        0 => String::new(),
+        seconds => {
+            let time = std::time::UNIX_EPOCH + std::time::Duration::from_secs(seconds);
+            let time = humantime::format_rfc3339_seconds(time);
+            format!("the metadata is that of {time}\n")
+        }
+    };
     match recovery.kept_seconds {
         Some(0) => "recovery has ended: the cluster is no longer read-only\n\
                     unreferenced data is freed once every shard has been compared\n"
@@ -132,8 +139,7 @@ fn state(recovery: &Recovery) -> String {
         }
         None if recovery.state == "recovering" => format!(
             "the cluster is recovering: it is read-only and garbage collection is paused\n\
-             the metadata is that of {time}\n\
-             {told} of {drives} drives have reported their shards\n\
+             {origin}{told} of {drives} drives have reported their shards\n\
              list data newer than the backup with --newer and lost data with --gone, then run \
              `enfilade meta restore finish`\n"
         ),
@@ -252,5 +258,18 @@ mod tests {
             assert!(text.starts_with("recovery has ended"), "{text}");
             assert!(!text.contains("complete"), "{text}");
         }
+    }
+
+    #[test]
+    fn the_time_of_the_metadata_is_shown_only_if_it_is_known() {
+        let text_at = |backup_time| {
+            text(&Recovery {
+                state: "recovering".to_owned(),
+                backup_time,
+                ..Recovery::default()
+            })
+        };
+        assert!(text_at(1_800_000_000).contains("is that of 2027-01-15T08:00:00Z\n"));
+        assert!(!text_at(0).contains("1970"));
     }
 }

@@ -9,7 +9,7 @@ pub struct Recovery {
     /// `none`; `recovering`: the cluster is read-only and erases nothing; `kept`: it accepts writes
     /// and retains unreferenced data.
     pub state: String,
-    /// The start time of the backup, in seconds of Unix time.
+    /// The start time of the backup, in seconds of Unix time; 0 if unknown.
     pub backup_time: u64,
     /// The number of drives, excluding replaced ones.
     pub drives: usize,
