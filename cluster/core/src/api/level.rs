@@ -28,11 +28,13 @@ impl Level {
     pub const SECOND: Self = Self(2);
     /// The level of release 0.3.0. docs/internals/levels.md lists what it adds.
     pub const THIRD: Self = Self(3);
-    /// Not released yet.
+    /// The level of release 0.4.0.
     pub const FOURTH: Self = Self(4);
+    /// Not released yet.
+    pub const FIFTH: Self = Self(5);
     /// The highest level that this binary supports, and the level of new clusters. The binary also
     /// supports all lower ones.
-    pub const NEWEST: Self = Self::FOURTH;
+    pub const NEWEST: Self = Self::FIFTH;
 
     /// Wraps the number.
     pub const fn new(number: u32) -> Self {
