@@ -1,6 +1,6 @@
 // The navigation and the area that holds the current page.
 
-import { session, signOut } from "../lib/api.js";
+import { session } from "../lib/api.js";
 import { h, patch } from "../lib/dom.js";
 import { icon } from "../lib/icons.js";
 import { href, startRouter } from "../lib/router.js";
@@ -13,9 +13,9 @@ import { toggleTheme } from "./theme.js";
  * Replaces the content of `app` with the frame, and shows pages until `signal` aborts.
  * @param {HTMLElement} app
  * @param {AbortSignal} signal
- * @param {() => void} onSignedOut
+ * @param {() => Promise<void>} signOut
  */
-export function frame(app, signal, onSignedOut) {
+export function frame(app, signal, signOut) {
   const nav = h("nav", { "aria-label": "Pages" });
   const main = h("main", { tabindex: -1 });
   const skip = { class: "button skip", type: "button", onclick: () => main.focus() };
@@ -24,7 +24,7 @@ export function frame(app, signal, onSignedOut) {
       "div",
       { class: "frame" },
       h("button", skip, "Skip to content"),
-      h("aside", { class: "sidebar" }, brand(), nav, account(onSignedOut)),
+      h("aside", { class: "sidebar" }, brand(), nav, account(signOut)),
       main,
     ),
   );
@@ -49,8 +49,8 @@ function links(section) {
   ]);
 }
 
-/** @param {() => void} onSignedOut */
-function account(onSignedOut) {
+/** @param {() => Promise<void>} signOut */
+function account(signOut) {
   const { arn, access_key, admin_read, admin_write } = session();
   const name = arn.includes("/") ? arn.slice(arn.lastIndexOf("/") + 1) : access_key;
   const role = admin_write ? "Administrator" : admin_read ? "Read-only operator" : "Bucket user";
@@ -59,10 +59,6 @@ function account(onSignedOut) {
     { class: "account" },
     h("div", { class: "who", title: arn }, h("strong", null, name), h("small", null, role)),
     button("", toggleTheme, { kind: "quiet", icon: "moon", name: "Switch theme" }),
-    button("", () => signOut().then(onSignedOut), {
-      kind: "quiet",
-      icon: "logout",
-      name: "Sign out",
-    }),
+    button("", signOut, { kind: "quiet", icon: "logout", name: "Sign out" }),
   );
 }

@@ -121,7 +121,7 @@ export function maintenance({ id, maintenance_seconds }, context) {
       intro: "Stopping the enclosure triggers no rebuild, and reduces redundancy until it returns.",
       fields: [{ name: "for", label: "Duration", type: "select", options: MAINTENANCE_SECONDS }],
       submit: "Start maintenance",
-      onSubmit: (values) => startMaintenance(id, Number(values.for)),
+      onSubmit: (values, { signal }) => startMaintenance(id, Number(values.for), signal),
     });
     if (started) await report(`Enclosure ${id} is in maintenance.`, context);
   };
@@ -135,9 +135,10 @@ export function maintenance({ id, maintenance_seconds }, context) {
  * Offers to force a maintenance that the cluster refuses.
  * @param {number} id
  * @param {number} for_seconds
+ * @param {AbortSignal} parent
  * @returns {Promise<boolean>} Whether the maintenance started.
  */
-async function startMaintenance(id, for_seconds) {
+async function startMaintenance(id, for_seconds, parent) {
   const target = route({ enclosure: id }, "maintenance");
   try {
     await post(target, { for_seconds });
@@ -149,6 +150,7 @@ async function startMaintenance(id, for_seconds) {
       title: `Enclosure ${id} is not safe to stop`,
       body: [errorBanner(error), h("p", null, effect)],
       submit: "Force maintenance",
+      parent,
       danger: true,
       action: () => post(target, { for_seconds, force: true }),
     });

@@ -8,6 +8,7 @@ import { toast } from "../lib/toast.js";
 import { banner, copyable } from "../lib/ui.js";
 import { confirmPlan } from "./plan.js";
 
+/** @import { Work } from "../lib/dialog.js" */
 /** @import { Field } from "../lib/form.js" */
 /** @import { Context } from "./actions.js" */
 /** @import { Status } from "./model.js" */
@@ -19,8 +20,8 @@ import { confirmPlan } from "./plan.js";
  */
 export async function addEnclosure(status, { signal, refresh }) {
   let conclude = () => {};
-  /** @param {Record<string, string>} values */
-  const onSubmit = async (values) => {
+  /** @type {(values: Record<string, string>, work: Work) => Promise<boolean>} */
+  const onSubmit = async (values, work) => {
     const request = parse(values);
     const after = status.chains.find(({ id }) => id === request.chain)?.enclosures.at(-1);
     const change = {
@@ -30,10 +31,11 @@ export async function addEnclosure(status, { signal, refresh }) {
         "The enclosure receives its share of the data in the background. " +
         "A full cluster takes writes again once data has moved.",
       submit: "Add enclosure",
-      apply: async () => (conclude = await apply(request, after)),
+      /** @param {Work} confirmed */
+      apply: async (confirmed) => (conclude = await apply(request, after, confirmed.signal)),
     };
     // Cancelling the plan returns to the form.
-    return confirmPlan({ kind: "add", ...change }, signal);
+    return confirmPlan({ kind: "add", ...change }, work.signal);
   };
   const form = { title: "Add an enclosure", fields: fields(status), submit: "Show plan" };
   if (!(await formDialog({ ...form, onSubmit })) || signal.aborted) return;
@@ -89,14 +91,16 @@ function parse({ drives, capacity = "", chain }) {
  * Obtains a join token. A cluster of `enfilade up` issues none, and creates the enclosure itself.
  * @param {Addition} addition
  * @param {number | undefined} after The tail of the chain.
+ * @param {AbortSignal} signal
  * @returns {Promise<() => void>} Shows the outcome.
  */
-async function apply({ drives, chain }, after) {
+async function apply({ drives, chain }, after, signal) {
   try {
     const invitation = await post("/token/join");
     return () => showCommand(invitation, chain, after);
   } catch (refusal) {
     if (!(refusal instanceof ApiError && refusal.status === 409)) throw refusal;
+    signal.throwIfAborted();
     const added = await post("/enclosures", { drives, chain }).catch((error) => {
       throw error instanceof ApiError && error.status === 501 ? refusal : error;
     });

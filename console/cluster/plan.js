@@ -7,6 +7,7 @@ import { NONE, bytes, capitalized, count, duration, percent, plural } from "../l
 import { banner } from "../lib/ui.js";
 import { losses, nines } from "./model.js";
 
+/** @import { Work } from "../lib/dialog.js" */
 /** @import { Durability, Survival } from "./model.js" */
 
 /**
@@ -59,8 +60,8 @@ const COMPARISONS = [
  * @param {string} change.title
  * @param {string} change.effect Describes what confirming does.
  * @param {string} change.submit
- * @param {() => Promise<unknown>} change.apply
- * @param {AbortSignal} signal
+ * @param {(work: Work) => Promise<unknown>} change.apply
+ * @param {AbortSignal} signal That of the page, or of the dialog that asks for the plan.
  * @returns {Promise<boolean>} Whether the change was applied.
  */
 export async function confirmPlan({ kind, request, title, effect, submit, apply }, signal) {
@@ -81,7 +82,8 @@ export async function confirmPlan({ kind, request, title, effect, submit, apply 
     submit,
     danger: kind === "fail",
     disabled: forbidden || (plan.refusals.length > 0 && "The cluster refuses this change"),
-    onSubmit: apply,
+    parent: signal,
+    onSubmit: (_, work) => apply(work),
   });
 }
 

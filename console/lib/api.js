@@ -123,7 +123,7 @@ export function get(route, signal) {
  * Posts to the admin API.
  * @param {string} route Relative to `/admin/v1`.
  * @param {unknown} [body]
- * @param {AbortSignal} [signal]
+ * @param {AbortSignal} [signal] Abandons the request, so pass it only if that changes nothing.
  */
 export function post(route, body = {}, signal) {
   return request("POST", `/admin/v1${route}`, body, signal);

@@ -25,6 +25,7 @@ import { button, errorBanner } from "./ui.js";
  * @typedef {object} FormOptions
  * @property {Child} [intro] Content above the fields.
  * @property {Field[]} fields
+ * @property {Child} [status] Content below the fields.
  * @property {string} submit The label of the submit button.
  * @property {boolean} [danger]
  * @property {string | false} [disabled] The reason why the form cannot be submitted.
@@ -36,7 +37,7 @@ import { button, errorBanner } from "./ui.js";
 let nextId = 0;
 
 /** @param {FormOptions} options */
-export function form({ intro, fields, submit, danger, disabled, onSubmit, onCancel }) {
+export function form({ intro, fields, status, submit, danger, disabled, onSubmit, onCancel }) {
   const failure = h("div", { class: "slot" });
   const kind = `button ${danger ? "danger" : "primary"}`;
   const send = h("button", { class: kind, disabled: Boolean(disabled), title: disabled }, submit);
@@ -51,7 +52,7 @@ export function form({ intro, fields, submit, danger, disabled, onSubmit, onCanc
     try {
       await onSubmit(Object.fromEntries(values));
     } catch (error) {
-      // The user may have closed the dialog of the form in the meantime.
+      // The user may have left the page of the form in the meantime.
       if (failure.isConnected) patch(failure, errorBanner(error));
       else toastError(error);
     } finally {
@@ -63,6 +64,7 @@ export function form({ intro, fields, submit, danger, disabled, onSubmit, onCanc
     { class: "form", onsubmit },
     intro && h("div", { class: "stack" }, intro),
     fields.map(field),
+    status,
     failure,
     h("div", { class: "actions" }, onCancel && button("Cancel", onCancel), send),
   );

@@ -22,8 +22,25 @@ export function toast(text) {
  * @param {unknown} error
  */
 export function toastError(error) {
-  if (error instanceof DOMException && error.name === "AbortError") return;
-  show("bad", message(error));
+  if (!isAbort(error)) show("bad", message(error));
+}
+
+/**
+ * Whether `error` only says that a signal was aborted.
+ * @param {unknown} error
+ */
+export function isAbort(error) {
+  return error instanceof DOMException && error.name === "AbortError";
+}
+
+/**
+ * Reports what stopped work has done. The notice stays until it is dismissed. It replaces an equal
+ * one, because a dialog and the one that opened it stop together.
+ * @param {string} text
+ */
+export function toastStop(text) {
+  [...region.children].find((notice) => notice.textContent === text)?.remove();
+  return show("warn", text);
 }
 
 /** Removes all notices. */
@@ -31,8 +48,13 @@ export function clearToasts() {
   region.replaceChildren();
 }
 
+/** Removes all notices but those of `toastStop`. */
+export function clearToastsExceptStops() {
+  for (const notice of region.querySelectorAll(".toast:not(.warn)")) notice.remove();
+}
+
 /**
- * @param {"good" | "bad"} tone
+ * @param {"good" | "warn" | "bad"} tone
  * @param {string} text
  */
 function show(tone, text) {
@@ -41,7 +63,7 @@ function show(tone, text) {
   const notice = h(
     "div",
     { class: `toast ${tone}`, role: tone === "bad" ? "alert" : "status" },
-    icon(tone === "bad" ? "alert" : "check"),
+    icon(tone === "good" ? "check" : "alert"),
     h("span", null, text),
     h("button", { ...dismiss, onclick: () => notice.remove() }, icon("close")),
   );

@@ -193,7 +193,7 @@ function rollBack(bucket) {
       { name: "prefix", label: "Prefix", placeholder: "All keys", warning: starWarning },
     ],
     submit: "Dry run",
-    onSubmit: async ({ local = "", prefix = "" }) => {
+    onSubmit: async ({ local = "", prefix = "" }, { signal }) => {
       const to = new Date(local).toISOString().replace(".000", "");
       const keys = prefix ? ["the keys that begin with ", literal(prefix)] : "all keys";
       const started = await confirmDryRun({
@@ -204,6 +204,7 @@ function rollBack(bucket) {
           ["To copy", `${bytes(job.bytes)} before parity`],
         ],
         submit: "Roll back",
+        parent: signal,
         apply: async () => {
           /** @type {Job} */
           const job = await post(route, { to, prefix, dry_run: false });

@@ -301,16 +301,17 @@ function add(pools) {
       },
     ],
     submit: "Preview",
-    onSubmit: async (values) => {
+    onSubmit: async (values, { signal }) => {
       const { name, profile, pool } = values;
       const request = { name, pool: pool || null, ...changeableValues(values) };
       const dryRun = { ...request, profile: profile?.trim() || null, dry_run: true };
       /** @type {StorageClass} */
-      const planned = await post("/classes", dryRun);
+      const planned = await post("/classes", dryRun, signal);
       const added = await confirmDialog({
         title: `Add the class ${name}?`,
         body: [h("p", null, "The profile and the pool of a class never change."), details(planned)],
         submit: "Add",
+        parent: signal,
         // If the hardware changes meanwhile, the class still gets the profile that was shown.
         action: () => post("/classes", { ...request, profile: planned.profile }),
       });

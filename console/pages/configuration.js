@@ -64,9 +64,10 @@ function isAbsent(error) {
  * @param {string} bucket
  * @param {string} subresource
  * @param {string} body An empty text deletes the configuration.
+ * @param {AbortSignal} signal
  */
-export function write(bucket, subresource, body) {
-  return send(body ? "PUT" : "DELETE", { bucket }, { query: { [subresource]: "" }, body });
+export function write(bucket, subresource, body, signal) {
+  return send(body ? "PUT" : "DELETE", { bucket }, { query: { [subresource]: "" }, body, signal });
 }
 
 /**
@@ -117,16 +118,16 @@ async function edit(bucket, { title, subresource }, editor) {
     ...form,
     title: `${title} of ${bucket}`,
     submit: "Save",
-    onSubmit: async (values) => {
+    onSubmit: async (values, { signal }) => {
       const body = build(values);
       if (confirm && !(await confirm(values))) return false;
       // S3 has no conditional write of a configuration.
       const before = seen;
-      seen = await read(bucket, subresource);
+      seen = await read(bucket, subresource, signal);
       if (seen.source !== before.source) {
         throw new Error("someone changed this setting meanwhile: save again to replace the change");
       }
-      return write(bucket, subresource, body);
+      return write(bucket, subresource, body, signal);
     },
   });
 }

@@ -53,10 +53,10 @@ export async function changeClass(bucket, current) {
       },
     ],
     submit: "Dry run",
-    onSubmit: async ({ name = "", all }) => {
+    onSubmit: async ({ name = "", all }, { signal }) => {
       const change = { class: name, all: Boolean(all) };
       const start = async () => (job = (await post(path`/buckets/${bucket}`, change)).conversion);
-      if (!(await confirmEstimate(bucket, change, start))) throw notApplied();
+      if (!(await confirmEstimate(bucket, change, start, signal))) throw notApplied();
     },
   });
   return job;
@@ -68,36 +68,38 @@ export async function changeClass(bucket, current) {
  * @param {string} bucket
  * @param {Change} change
  * @param {() => Promise<unknown>} start
+ * @param {AbortSignal} parent
  */
-async function confirmEstimate(bucket, change, start) {
+function confirmEstimate(bucket, change, start, parent) {
   const result = h("div", { class: "stack" }, progress(null, "Dry run"));
-  const closed = new AbortController();
   let obstacle = "the dry run is still counting: wait until it is complete";
-  const run = async () => {
+  /** @param {AbortSignal} signal */
+  const run = async (signal) => {
     const route = path`/buckets/${bucket}/estimate`;
     /** @type {Estimate | null} */
     let previous = null;
     do {
       /** @type {Estimate} */
-      const estimate = await post(route, { ...change, previous }, closed.signal);
+      const estimate = await post(route, { ...change, previous }, signal);
       patch(result, report(estimate));
       previous = estimate;
     } while (previous.next !== null);
     obstacle = previous.refusal === null ? "" : "the class lacks the space for this conversion";
   };
-  run().catch((error) => {
+  /** @param {unknown} error */
+  const fail = (error) => {
     obstacle = "the dry run failed: cancel, and try again";
     patch(result, errorBanner(error));
-  });
+  };
   const text = `Convert ${bucket} to the class ${change.class}. ETags and version ids stay.`;
-  const started = await confirmDialog({
+  return confirmDialog({
     title: "Dry run",
     body: [h("p", null, text), result],
     submit: "Convert",
+    parent,
+    onOpen: (signal) => run(signal).catch(fail),
     action: () => (obstacle ? Promise.reject(new Error(obstacle)) : start()),
   });
-  closed.abort();
-  return started;
 }
 
 /** @param {Estimate} estimate */

@@ -45,6 +45,7 @@ import { literal } from "./common.js";
  * @param {boolean} [options.needsBill] Allows the change only once the dry run is complete.
  * @param {string} [options.submit] The label of the confirming button.
  * @param {() => Promise<unknown>} options.apply
+ * @param {AbortSignal} [options.parent] The signal of the work that started the job.
  * @returns {Promise<boolean>} Whether the change was applied.
  */
 export async function confirmDryRun({
@@ -55,9 +56,9 @@ export async function confirmDryRun({
   needsBill = false,
   submit = "Apply",
   apply,
+  parent,
 }) {
   const [notices, result] = [h("div", { class: "slot" }), h("div", { class: "stack" })];
-  const closed = new AbortController();
   const isCounting = () => ["running", "paused"].includes(job.state);
   const draw = () => {
     const isDone = job.state === "done";
@@ -66,22 +67,26 @@ export async function confirmDryRun({
     const confirm = result.closest("form")?.querySelector("button.primary");
     confirm?.toggleAttribute("disabled", needsBill && !isDone);
   };
-  const load = async () => {
+  /** @param {AbortSignal} signal */
+  const load = async (signal) => {
     draw();
-    if (isCounting()) job = await get(path`/jobs/${job.id}`, closed.signal);
+    if (isCounting()) job = await get(path`/jobs/${job.id}`, signal);
     draw();
   };
-  poll({ notices, signal: closed.signal }, load, 1);
   let applied = Promise.resolve(false);
-  await confirmDialog({
-    title: "Dry run",
-    body: [h("p", null, change), warningBanners(warnings), notices, result],
-    submit,
-    action: () => (applied = apply().then(() => true)),
-  });
-  closed.abort();
-  // The job may have ended meanwhile, and it changes nothing if it runs on.
-  if (isCounting()) post(path`/jobs/${job.id}/cancel`).catch(() => null);
+  try {
+    await confirmDialog({
+      title: "Dry run",
+      body: [h("p", null, change), warningBanners(warnings), notices, result],
+      submit,
+      parent,
+      onOpen: (signal) => poll({ notices, signal }, () => load(signal), 1),
+      action: () => (applied = apply().then(() => true)),
+    });
+  } finally {
+    // The job may have ended meanwhile, and it changes nothing if it runs on.
+    if (isCounting()) post(path`/jobs/${job.id}/cancel`).catch(() => null);
+  }
   // Closing the dialog does not withdraw a request that was sent, so its outcome decides.
   return applied;
 }

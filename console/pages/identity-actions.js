@@ -3,10 +3,12 @@
 import { get, path, post, readOnly, session } from "../lib/api.js";
 import { confirmDialog, dialog, formDialog } from "../lib/dialog.js";
 import { h } from "../lib/dom.js";
+import { plural } from "../lib/format.js";
 import { toast, toastError } from "../lib/toast.js";
 import { banner, button, copyable } from "../lib/ui.js";
 import { rowButton, unencryptedWarning } from "./common.js";
 
+/** @import { Work } from "../lib/dialog.js" */
 /** @import { Field } from "../lib/form.js" */
 
 /** @typedef {() => Promise<void>} Refresh */
@@ -57,6 +59,8 @@ async function names(route) {
  * @param {{user: string, access_key: string, secret_key: string}} key
  */
 function showSecret({ user, access_key, secret_key }) {
+  // This throws if the user has signed out meanwhile: the login page must not show a secret.
+  session();
   const done = button("Done", () => opened.close(), { kind: "primary" });
   const opened = dialog(
     { title: `New key for ${user}` },
@@ -85,11 +89,21 @@ export async function addUser(refresh) {
       },
     ],
     submit: "Add",
-    onSubmit: async ({ name, policy, account }) => {
-      showSecret(await post("/users", { name, new_account: Boolean(account) }));
-      // The user exists now, so a failure must not invite a second submission.
-      if (policy) await post(path`/policies/${policy}/attach`, { user: name }).catch(toastError);
-      refresh();
+    onSubmit: async ({ name, policy, account }, { signal, report }) => {
+      const key = await post("/users", { name, new_account: Boolean(account) });
+      report(`Added the user ${name} without a policy`);
+      try {
+        showSecret(key);
+        if (!policy) return;
+        signal.throwIfAborted();
+        // The user exists now, so a failure must not invite a second submission.
+        await post(path`/policies/${policy}/attach`, { user: name }).then(
+          () => report(`Added the user ${name} with the policy ${policy}`),
+          toastError,
+        );
+      } finally {
+        refresh();
+      }
     },
   });
 }
@@ -103,8 +117,10 @@ export function addKey(user, refresh) {
     title: `Add a key for ${user}?`,
     body: ["The new key has all the permissions of this user.", unencryptedWarning()],
     submit: "Add key",
-    action: async () => {
-      showSecret(await post("/keys", { user }));
+    action: async ({ report }) => {
+      const key = await post("/keys", { user });
+      report(`Added a key for ${user}`);
+      showSecret(key);
       refresh();
     },
   });
@@ -182,7 +198,7 @@ export function removeButton(kind, name, refresh, keys = []) {
  * @param {string} title
  * @param {string[]} choices
  * @param {string[]} current
- * @param {(add: string[], remove: string[]) => Promise<unknown>} save
+ * @param {(add: string[], remove: string[], work: Work) => Promise<unknown>} save
  */
 function choose(title, choices, current, save) {
   const before = new Set(current);
@@ -196,10 +212,10 @@ function choose(title, choices, current, save) {
       value: before.has(label),
     })),
     submit: "Save",
-    onSubmit: (values) => {
+    onSubmit: (values, work) => {
       const after = new Set(choices.filter((_, index) => values[`choice${index}`]));
       const added = [...after].filter((name) => !before.has(name));
-      return save(added, choices.filter((name) => before.has(name) && !after.has(name)));
+      return save(added, choices.filter((name) => before.has(name) && !after.has(name)), work);
     },
   });
 }
@@ -211,11 +227,19 @@ function choose(title, choices, current, save) {
  * @param {Refresh} refresh
  */
 export function policiesButton(kind, { name, policies }, refresh) {
-  /** @type {(add: string[], remove: string[]) => Promise<void>} */
-  const save = async (add, remove) => {
+  /** @type {(add: string[], remove: string[], work: Work) => Promise<void>} */
+  const save = async (add, remove, { signal, report }) => {
+    const changes = [...add, ...remove];
+    /** @type {string[]} */
+    const made = [];
     try {
-      for (const policy of add) await post(path`/policies/${policy}/attach`, { [kind]: name });
-      for (const policy of remove) await post(path`/policies/${policy}/detach`, { [kind]: name });
+      for (const policy of changes) {
+        signal.throwIfAborted();
+        const verb = add.includes(policy) ? "attach" : "detach";
+        await post(path`/policies/${policy}/${verb}`, { [kind]: name });
+        made.push(`${verb}ed ${policy}`);
+        report(`Made ${made.length} of ${plural(changes.length, "change")} (${made.join(", ")})`);
+      }
     } finally {
       await refresh();
     }

@@ -117,8 +117,8 @@ async function addTransition(bucket) {
       await targetField(),
     ],
     submit: "Add",
-    onSubmit: ({ id = "", prefix = "", days = "", to = "" }) =>
-      update(bucket, (rules) => {
+    onSubmit: ({ id = "", prefix = "", days = "", to = "" }, { signal }) =>
+      update(bucket, signal, (rules) => {
         const filter = `<Filter>${element("Prefix", prefix)}</Filter>`;
         const action = element("Days", days) + element("StorageClass", to);
         const content = `${element("ID", id)}${filter}${element("Status", "Enabled")}`;
@@ -138,13 +138,14 @@ function remove(bucket, id) {
     body: h("p", null, "All actions of ", literal(id), " stop. Objects stay where they are."),
     submit: "Remove",
     danger: true,
-    action: () => update(bucket, (rules) => rules.filter((rule) => rule.id !== id)),
+    action: ({ signal }) =>
+      update(bucket, signal, (rules) => rules.filter((rule) => rule.id !== id)),
   });
 }
 
 /**
  * @param {string} bucket
- * @param {AbortSignal} [signal]
+ * @param {AbortSignal} signal
  * @returns {Promise<{rules: Rule[], headers?: Record<string, string>}>}
  */
 async function read(bucket, signal) {
@@ -167,12 +168,13 @@ async function read(bucket, signal) {
 /**
  * S3 replaces the whole configuration, so the change applies to the rules as they are now.
  * @param {string} bucket
+ * @param {AbortSignal} signal
  * @param {(rules: Rule[]) => {source: string}[]} change
  */
-async function update(bucket, change) {
-  const { rules, headers } = await read(bucket);
+async function update(bucket, signal, change) {
+  const { rules, headers } = await read(bucket, signal);
   const content = change(rules).map(({ source }) => source).join("");
-  if (!content) return send("DELETE", { bucket }, { query: SUBRESOURCE });
+  if (!content) return send("DELETE", { bucket }, { query: SUBRESOURCE, signal });
   const body = `<LifecycleConfiguration>${content}</LifecycleConfiguration>`;
-  return send("PUT", { bucket }, { query: SUBRESOURCE, headers, body });
+  return send("PUT", { bucket }, { query: SUBRESOURCE, headers, body, signal });
 }

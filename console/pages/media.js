@@ -135,11 +135,10 @@ export function previewCard(version, signal) {
 export function previewButton(bucket, media) {
   const [kind, reason, { key }] = [kindOf(media), caution(media), media];
   if (!kind) return h("span", { class: "preview" }, icon("file"));
-  const onclick = async () => {
-    const closed = new AbortController();
-    const content = viewer(kind, { bucket, key }, true, closed.signal);
-    await dialog({ title: "Preview", wide: true }, h("p", null, literal(key)), content).closed;
-    closed.abort();
+  const onclick = () => {
+    const content = h("div", { class: "stack" }, h("p", null, literal(key)));
+    const { signal } = dialog({ title: "Preview", wide: true }, content);
+    content.append(viewer(kind, { bucket, key }, true, signal));
   };
   /** @param {{currentTarget: HTMLElement}} event */
   const onerror = (event) => event.currentTarget.replaceWith(icon("file"));

@@ -44,8 +44,8 @@ async function migrate(selection) {
     title: "Migrate",
     fields: [{ name: "tier", label: "Move to", type: "select", options }],
     submit: "Dry run",
-    onSubmit: async ({ tier }) => {
-      if (!(await move(selection, "Migrate", tier))) throw notApplied();
+    onSubmit: async ({ tier }, { signal }) => {
+      if (!(await move(selection, "Migrate", tier, signal))) throw notApplied();
     },
   });
 }
@@ -54,8 +54,9 @@ async function migrate(selection) {
  * @param {Selection} selection
  * @param {"Migrate" | "Recall"} verb
  * @param {string} [tier]
+ * @param {AbortSignal} [parent]
  */
-async function move(selection, verb, tier) {
+async function move(selection, verb, tier, parent) {
   const request = { ...selection, action: verb.toLowerCase(), tier };
   const what = selection.where ? "every object that this search selects" : "every version";
   const applied = await confirmDryRun({
@@ -64,6 +65,7 @@ async function move(selection, verb, tier) {
     needsBill: true,
     submit: verb,
     apply: () => post("/tier-moves", request),
+    parent,
   });
   if (applied) toast("Started the job. Jobs and repairs shows its progress.");
   return applied;

@@ -10,6 +10,7 @@ import { badge, banner, button, copyable } from "../lib/ui.js";
 import { folderOf, literal } from "./common.js";
 import { address, list, send, versioning } from "./s3.js";
 
+/** @import { Work } from "../lib/dialog.js" */
 /** @import { Denied } from "./common.js" */
 /** @import { Cursor, Entry } from "./s3.js" */
 
@@ -82,10 +83,10 @@ export function share({ bucket, key, versionId }) {
     intro: h("p", null, "Anyone who has the link can download ", literal(key), "."),
     fields: [{ name: "seconds", label: "Valid for", type: "select", options, value: 3600 }],
     submit: "Create link",
-    onSubmit: async ({ seconds }) => {
+    onSubmit: async ({ seconds }, { signal }) => {
       const wanted = { bucket, key, version_id: versionId, expires_s: Number(seconds) };
       /** @type {{url: string, expires_in_s: number}} */
-      const link = await request("POST", "/console/api/share", wanted);
+      const link = await request("POST", "/console/api/share", wanted, signal);
       const expiry = time(Date.now() + link.expires_in_s * 1000);
       const isCapped = link.expires_in_s < wanted.expires_s;
       const cause = isCapped ? "when your credentials expire" : "unless your key is disabled";
@@ -109,39 +110,43 @@ export function share({ bucket, key, versionId }) {
 export async function remove(bucket, entries, left) {
   const keepsVersions = (await versioning(bucket, left)) === "Enabled";
   left.throwIfAborted();
-  const closed = new AbortController();
-  const status = h("p", { class: "muted slot", role: "status" });
+  // After a failure, a second attempt must not delete, or count, these again.
+  const remaining = new Set(entries.filter(({ kind }) => kind !== "folder"));
   let deleted = 0;
-  /** @param {Doomed[]} objects */
-  const removeAll = async (objects) => {
+  /** @type {(objects: Doomed[], work: Work) => Promise<void>} */
+  const removeAll = async (objects, { signal, report }) => {
     for (let first = 0; first < objects.length; first += DELETES_AT_ONCE) {
-      closed.signal.throwIfAborted();
-      const batch = objects.slice(first, first + DELETES_AT_ONCE);
       // One request for each key, because the XML of DeleteObjects cannot carry every key.
-      await Promise.all(batch.map((object) => send("DELETE", { ...object, bucket })));
-      status.textContent = `Deleted ${count((deleted += batch.length))} so far.`;
+      const requests = objects.slice(first, first + DELETES_AT_ONCE).map(async (object) => {
+        await send("DELETE", { ...object, bucket }, { signal });
+        remaining.delete(object);
+        deleted++;
+        report(`Deleted ${plural(deleted, "item")}`);
+      });
+      // The count is exact only once every request has ended, also if one has failed.
+      await Promise.allSettled(requests);
+      await Promise.all(requests);
     }
   };
-  const action = async () => {
-    await removeAll(entries.filter(({ kind }) => kind !== "folder"));
+  /** @param {Work} work */
+  const action = async (work) => {
+    await removeAll([...remaining], work);
     for (const { key: prefix } of entries.filter(({ kind }) => kind === "folder")) {
       for (let /** @type {Cursor | null} */ cursor = {}; cursor; ) {
-        const page = await list({ bucket, prefix, limit: 1000 }, cursor, closed.signal);
-        await removeAll(page.entries);
+        const page = await list({ bucket, prefix, limit: 1000 }, cursor, work.signal);
+        await removeAll(page.entries, work);
         cursor = page.next;
       }
     }
-    toast(`Deleted ${plural(deleted, "item")}.`);
+    if (!work.signal.aborted) toast(`Deleted ${plural(deleted, "item")}.`);
   };
-  const finished = await confirmDialog({
+  return confirmDialog({
     title: `Delete ${plural(entries.length, "item")} from ${bucket}?`,
-    body: [names(entries), consequences(entries, keepsVersions), status],
+    body: [names(entries), consequences(entries, keepsVersions)],
     submit: "Delete",
     danger: true,
     action,
   });
-  closed.abort();
-  return finished;
 }
 
 /** @param {Doomed[]} entries */

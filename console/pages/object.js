@@ -136,7 +136,7 @@ function heading({ version, denied, signal }, exists) {
   const current = h("a", { href: href(["object"], { bucket, key }) }, "Show the latest version");
   const erase = async () => {
     const deleted = await remove(bucket, [{ kind: "object", key, versionId }], signal);
-    if (deleted) navigate(href(["objects"], { bucket, prefix }));
+    if (deleted && !signal.aborted) navigate(href(["objects"], { bucket, prefix }));
   };
   return pageHeader(
     literal(key.slice(prefix.length) || key),

@@ -176,8 +176,8 @@ async function add(bucket) {
       { name: "deletes", label: "Replicate permanent deletes", type: "checkbox" },
     ],
     submit: "Add",
-    onSubmit: async ({ id = "", remote = "", prefix = "", markers, deletes }) => {
-      const { root } = await read(bucket, SUBRESOURCE);
+    onSubmit: async ({ id = "", remote = "", prefix = "", markers, deletes }, { signal }) => {
+      const { root } = await read(bucket, SUBRESOURCE, signal);
       const priorities = rulesOf(root).map((rule) => Number(text(rule, "Priority")));
       const status = (/** @type {unknown} */ on) => element("Status", on ? "Enabled" : "Disabled");
       const rule = parent(
@@ -191,7 +191,7 @@ async function add(bucket) {
         parent("Destination", element("Bucket", `arn:aws:s3:::${remote.trim()}`)),
       );
       const old = root ? serialize(root) : parent(ROOT, element("Role", ""));
-      return write(bucket, SUBRESOURCE, old.replace(/<\/[^<]*$/, (end) => rule + end));
+      return write(bucket, SUBRESOURCE, old.replace(/<\/[^<]*$/, (end) => rule + end), signal);
     },
   });
 }
@@ -206,12 +206,12 @@ function remove(bucket, rule) {
     body: h("p", null, "Its backlog is discarded. Replicas stay at ", literal(remoteOf(rule)), "."),
     submit: "Remove",
     danger: true,
-    action: async () => {
-      const { root } = await read(bucket, SUBRESOURCE);
+    action: async ({ signal }) => {
+      const { root } = await read(bucket, SUBRESOURCE, signal);
       const found = rulesOf(root).find((other) => other.isEqualNode(rule));
       if (!root || !found) throw new Error("someone changed or removed this rule meanwhile");
       found.remove();
-      return write(bucket, SUBRESOURCE, rulesOf(root).length > 0 ? serialize(root) : "");
+      return write(bucket, SUBRESOURCE, rulesOf(root).length > 0 ? serialize(root) : "", signal);
     },
   });
 }

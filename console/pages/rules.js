@@ -157,10 +157,10 @@ async function editRule(context, rule) {
       },
     ],
     submit: "Dry run",
-    onSubmit: (values) => {
+    onSubmit: (values, { signal }) => {
       const set = parseRule(rule ?? values, values);
       const text = `: ${describeRule(set)}. This replaces any rule for exactly this prefix.`;
-      return previewChange(context, { set }, set, text);
+      return previewChange(context, { set }, set, text, signal);
     },
   });
 }
@@ -200,9 +200,9 @@ async function addPin(context) {
     intro: "A pin keeps objects on the drives, and recalls those that have migrated.",
     fields: await scopeFields(),
     submit: "Dry run",
-    onSubmit: ({ bucket = "", prefix = "" }) => {
+    onSubmit: ({ bucket = "", prefix = "" }, { signal }) => {
       const pin = { bucket, prefix };
-      return previewChange(context, { pin }, pin, `: ${PIN}.`);
+      return previewChange(context, { pin }, pin, `: ${PIN}.`, signal);
     },
   });
 }
@@ -212,12 +212,13 @@ async function addPin(context) {
  * @param {{set: Rule} | {pin: Scope}} change
  * @param {Scope} scope
  * @param {string} effect
+ * @param {AbortSignal} parent
  */
-async function previewChange(context, change, scope, effect) {
+async function previewChange(context, change, scope, effect, parent) {
   const { job, warnings } = await post(RULES, { change, dry_run: true });
   const text = [h("strong", null, literal(scopeName(scope))), effect];
   const apply = () => post(RULES, { change });
-  if (!(await confirmDryRun({ change: text, job, warnings, apply }))) throw notApplied();
+  if (!(await confirmDryRun({ change: text, job, warnings, apply, parent }))) throw notApplied();
   toast("Saved. Data moves in the background.");
   await context.refresh();
 }
@@ -288,12 +289,12 @@ function editWatermarks(context, marks) {
       targetField(context.tiers(), "Only by rules that spill", marks.to),
     ],
     submit: "Dry run",
-    onSubmit: async ({ high, low, to }) => {
+    onSubmit: async ({ high, low, to }, { signal }) => {
       const wanted = { high: Number(high), low: Number(low), to: to || null };
       const job = await post(`${WATERMARKS}/preview`, wanted);
       const change = `Spill from ${high}% down to ${low}%.`;
       const apply = () => post(WATERMARKS, wanted);
-      if (!(await confirmDryRun({ change, job, apply }))) throw notApplied();
+      if (!(await confirmDryRun({ change, job, apply, parent: signal }))) throw notApplied();
       await context.refresh();
     },
   });

@@ -13,7 +13,8 @@ import { ApiError, csrfHeaders, expireSession } from "../lib/api.js";
  * @property {Record<string, string | undefined>} [query]
  * @property {Record<string, string>} [headers]
  * @property {Blob | string} [body]
- * @property {AbortSignal} [signal]
+ * @property {AbortSignal} [signal] Once it is aborted, the request is not sent. A read or a part
+ *   in flight is abandoned. A change that the server may have whole is awaited for its outcome.
  * @property {(bytes: number) => void} [onProgress] Receives the number of bytes sent so far.
  */
 
@@ -61,15 +62,24 @@ export async function send(method, target, { query, headers, body, signal, onPro
   for (const [name, value] of Object.entries({ ...headers, ...csrfHeaders() })) {
     request.setRequestHeader(name, value);
   }
-  if (onProgress) request.upload.onprogress = (event) => onProgress(event.loaded);
-  const abort = () => request.abort();
-  signal?.addEventListener("abort", abort);
+  let isAbandoned = false;
+  const abandon = () => {
+    isAbandoned = true;
+    request.abort();
+  };
+  request.upload.onprogress = ({ loaded, total }) => {
+    // Only a new event proves that the body is incomplete: the previous one may be out of date.
+    if (signal?.aborted && loaded < total) abandon();
+    else onProgress?.(loaded);
+  };
+  const isHarmless = method === "GET" || method === "HEAD" || query?.partNumber !== undefined;
+  if (isHarmless) signal?.addEventListener("abort", abandon);
   await new Promise((resolve) => {
     request.onloadend = resolve;
     request.send(body);
   });
-  signal?.removeEventListener("abort", abort);
-  signal?.throwIfAborted();
+  signal?.removeEventListener("abort", abandon);
+  if (isAbandoned) throw signal?.reason;
   if (request.status === 401) expireSession();
   // A slow copy or completion reports its failure in the body of a 200 response.
   const failed = xml(request)?.localName === "Error";

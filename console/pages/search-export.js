@@ -4,7 +4,7 @@ import { post } from "../lib/api.js";
 import { dialog } from "../lib/dialog.js";
 import { h, patch } from "../lib/dom.js";
 import { count, plural } from "../lib/format.js";
-import { toast } from "../lib/toast.js";
+import { toast, toastStop } from "../lib/toast.js";
 import { button, progress } from "../lib/ui.js";
 
 /** @import { Found, Search } from "./search.js" */
@@ -36,11 +36,9 @@ function line(bucket, found) {
  * @param {Search} search
  */
 export async function exportCsv(search) {
-  const stopped = new AbortController();
   const status = h("p", { role: "status" }, "Searching…");
   const cancel = h("div", { class: "actions end" }, button("Cancel", () => opened.close()));
   const opened = dialog({ title: "Export CSV" }, status, progress(null, "Export"), cancel);
-  opened.closed.then(() => stopped.abort());
   const parts = [new Blob([HEADER])];
   let rows = 0;
   try {
@@ -48,7 +46,7 @@ export async function exportCsv(search) {
     let after = null;
     do {
       /** @type {{objects: Found[], next: string | null}} */
-      const page = await post("/search", { ...search, after }, stopped.signal);
+      const page = await post("/search", { ...search, after }, opened.signal);
       rows += page.objects.length;
       if (rows > ROWS_MAX) {
         throw new Error(`over ${count(ROWS_MAX)} objects match: use enfilade search --json`);
@@ -58,8 +56,9 @@ export async function exportCsv(search) {
       after = page.next;
     } while (after !== null);
   } catch (error) {
-    if (stopped.signal.aborted) return;
-    throw error;
+    if (!opened.signal.aborted) throw error;
+    toastStop("Stopped. No file was saved.");
+    return;
   } finally {
     opened.close();
   }

@@ -8,6 +8,7 @@ import { button, card, empty } from "../lib/ui.js";
 import { literal, rowButton } from "./common.js";
 import { element, query, send, text } from "./s3.js";
 
+/** @import { Work } from "../lib/dialog.js" */
 /** @import { Denied } from "./common.js" */
 /** @import { Version } from "./object-actions.js" */
 
@@ -23,8 +24,8 @@ export function tagsCard(version, denied, signal) {
   const disabled = denied(`s3:PutObject${version.versionId ? "Version" : ""}Tagging`);
   const actions = h("div");
   let failure = "";
-  /** @type {(change: (tags: Map<string, string>) => unknown) => Promise<void>} */
-  const apply = (change) => update(version, change).then(load);
+  /** @type {(work: Work, change: (tags: Map<string, string>) => unknown) => Promise<void>} */
+  const apply = (work, change) => update(version, change, work.signal).then(load);
   /** @param {Tag} [tag] */
   const edit = (tag) =>
     formDialog({
@@ -34,8 +35,8 @@ export function tagsCard(version, denied, signal) {
         { name: "value", label: "Value", value: tag?.[1] },
       ],
       submit: "Save",
-      onSubmit: ({ name = "", value = "" }) =>
-        apply((tags) => {
+      onSubmit: ({ name = "", value = "" }, work) =>
+        apply(work, (tags) => {
           if (tag) tags.delete(tag[0]);
           if (tags.has(name)) throw new Error("a tag with this name exists: edit that tag instead");
           tags.set(name, value);
@@ -48,7 +49,7 @@ export function tagsCard(version, denied, signal) {
       body: h("p", null, "Policies and lifecycle rules may depend on ", literal(name), "."),
       submit: "Remove",
       danger: true,
-      action: () => apply((tags) => tags.delete(name)),
+      action: (work) => apply(work, (tags) => tags.delete(name)),
     });
   /** @param {Tag} tag */
   const buttons = (tag) => [
@@ -76,7 +77,7 @@ export function tagsCard(version, denied, signal) {
 
 /**
  * @param {Version} version
- * @param {AbortSignal} [signal]
+ * @param {AbortSignal} signal
  * @returns {Promise<Tag[]>}
  */
 async function read(version, signal) {
@@ -88,11 +89,12 @@ async function read(version, signal) {
  * S3 replaces the whole set, so the change applies to the tags as they are now, not as shown.
  * @param {Version} version
  * @param {(tags: Map<string, string>) => unknown} change
+ * @param {AbortSignal} signal
  */
-async function update(version, change) {
-  const tags = new Map(await read(version));
+async function update(version, change, signal) {
+  const tags = new Map(await read(version, signal));
   change(tags);
   const set = [...tags].map(([k, v]) => `<Tag>${element("Key", k)}${element("Value", v)}</Tag>`);
   const body = `<Tagging><TagSet>${set.join("")}</TagSet></Tagging>`;
-  await send("PUT", version, { query: { tagging: "" }, body });
+  await send("PUT", version, { query: { tagging: "" }, body, signal });
 }

@@ -45,10 +45,10 @@ export async function upload(transfer) {
  * @param {Record<string, string>} condition
  */
 async function uploadParts({ target, file, signal: cancelled, onProgress }, type, condition) {
-  const created = await query("POST", target, { query: { uploads: "" }, headers: type });
-  const upload = { uploadId: text(created, "UploadId") };
   const failed = new AbortController();
   const signal = AbortSignal.any([cancelled, failed.signal]);
+  const created = await query("POST", target, { query: { uploads: "" }, headers: type, signal });
+  const upload = { uploadId: text(created, "UploadId") };
   const size = Math.max(PART_BYTES, Math.ceil(file.size / PARTS_MAX));
   /** @type {string[]} */
   const parts = [];
@@ -74,7 +74,7 @@ async function uploadParts({ target, file, signal: cancelled, onProgress }, type
   try {
     await Promise.all(Array.from({ length: PARTS_AT_ONCE }, work));
     const body = `<CompleteMultipartUpload>${parts.join("")}</CompleteMultipartUpload>`;
-    await query("POST", target, { query: upload, headers: condition, body });
+    await query("POST", target, { query: upload, headers: condition, body, signal });
   } catch (error) {
     failed.abort();
     // The first error is the one to report. An upload that remains is listed in the bucket's usage.
@@ -98,6 +98,7 @@ async function put(target, options) {
         throw new Error(text, { cause: error });
       }
       if (attempt === ATTEMPTS || !hasStatus(error, 0, 500, 502, 503, 504)) throw error;
+      options.signal?.throwIfAborted();
       await new Promise((resolve) => setTimeout(resolve, 500 * 2 ** attempt));
     }
   }

@@ -1,10 +1,9 @@
 // The queue of uploads. It keeps running while the user visits other pages.
 
-import { csrfHeaders } from "../lib/api.js";
 import { confirmDialog } from "../lib/dialog.js";
 import { h, patch } from "../lib/dom.js";
 import { bytes, count, message, plural } from "../lib/format.js";
-import { toastError } from "../lib/toast.js";
+import { toastError, toastStop } from "../lib/toast.js";
 import { badge, button, card, progress } from "../lib/ui.js";
 import { literal, rowButton } from "./common.js";
 import { upload } from "./transfer.js";
@@ -19,6 +18,7 @@ import { upload } from "./transfer.js";
  * @property {boolean} replace
  * @property {number} sent
  * @property {AbortController} [stop]
+ * @property {Promise<boolean>} [outcome] Whether the latest attempt stored the file.
  * @property {string} [error]
  */
 
@@ -29,8 +29,6 @@ const REDRAW_MS = 200;
 /** @type {Set<Item>} The uploads that have not succeeded. */
 const items = new Set();
 const events = new EventTarget();
-/** The token of the session that queued the items. */
-let owner = "";
 let nextId = 0;
 let running = 0;
 let stored = 0;
@@ -62,7 +60,6 @@ export function enqueue(bucket, prefix, files) {
 export function uploadPanel(signal, onIdle) {
   const panel = h("div", { class: "slot" });
   watched = signal;
-  advance();
   let reported = stored;
   const draw = () => {
     patch(panel, (items.size > 0 || stored > 0) && summary());
@@ -75,19 +72,23 @@ export function uploadPanel(signal, onIdle) {
   return panel;
 }
 
-/** One user's uploads never continue, or show, in another's session. */
-function checkOwner() {
-  const token = csrfHeaders()["x-enfilade-csrf"];
-  if (owner !== token) clear([...items]);
-  owner = token;
+/** Stops and forgets all uploads, so that they never continue, or show, in another session. */
+export async function endUploads() {
+  if (isUploading()) await cancelAll();
+  else items.clear();
+  stored = 0;
+  changed();
+}
+
+function isUploading() {
+  return [...items].some(({ state }) => state === "running" || state === "waiting");
 }
 
 /** Starts waiting uploads. */
 function advance() {
-  checkOwner();
   for (const item of items) {
     if (running >= FILES_AT_ONCE) break;
-    if (item.state === "waiting") run(item);
+    if (item.state === "waiting") item.outcome = run(item);
   }
   changed();
 }
@@ -100,13 +101,15 @@ async function run(item) {
   item.stop = new AbortController();
   /** @param {number} sent */
   const onProgress = (sent) => {
-    checkOwner();
     item.sent = sent;
     changed();
   };
   const { bucket, key, file, replace, stop } = item;
+  let isStored = false;
   try {
-    if (await upload({ target: { bucket, key }, file, replace, signal: stop.signal, onProgress })) {
+    const target = { bucket, key };
+    isStored = await upload({ target, file, replace, signal: stop.signal, onProgress });
+    if (isStored) {
       items.delete(item);
       stored++;
     } else {
@@ -121,6 +124,7 @@ async function run(item) {
   if (running === 0 && items.size > 0 && watched?.aborted) {
     toastError(`${plural(items.size, "upload")} did not finish: open a bucket to see why`);
   }
+  return isStored;
 }
 
 function changed() {
@@ -130,18 +134,33 @@ function changed() {
   }, REDRAW_MS);
 }
 
-/** @param {Item} item */
-function drop(item) {
-  item.stop?.abort();
-  items.delete(item);
+/**
+ * Stops uploads, and waits for their requests in flight.
+ * @param {Item[]} chosen
+ * @returns {Promise<number>} How many of them were stored all the same.
+ */
+async function drop(chosen) {
+  for (const item of chosen) {
+    item.stop?.abort();
+    items.delete(item);
+  }
   changed();
+  const outcomes = await Promise.all(chosen.map(({ outcome }) => outcome));
+  return outcomes.filter(Boolean).length;
 }
 
-/** @param {Item[]} chosen */
-function clear(chosen) {
-  chosen.forEach(drop);
-  stored = 0;
-  changed();
+/** @param {Item} item */
+async function cancel(item) {
+  if ((await drop([item])) > 0) toastStop(`Too late to stop. Uploaded ${item.key}.`);
+}
+
+async function cancelAll() {
+  const before = stored;
+  const total = before + items.size;
+  const waiting = toastStop("Stopping: waiting for the uploads in flight.");
+  const uploaded = before + (await drop([...items]));
+  waiting.remove();
+  toastStop(`Stopped. Uploaded ${count(uploaded)} of ${plural(total, "file")}.`);
 }
 
 /**
@@ -188,7 +207,7 @@ function summary() {
     existing.length > 1 &&
       button(`Replace all ${existing.length}`, () => overwrite(existing), small),
     failed.length > 1 && button(`Retry all ${failed.length}`, () => retry(failed), small),
-    button(running > 0 ? "Cancel all" : "Clear", () => clear([...items].filter(canCancel)), small),
+    isUploading() ? button("Cancel all", cancelAll, small) : button("Clear", endUploads, small),
   ];
   const more = ordered.length - ROWS_MAX;
   return card(
@@ -219,9 +238,7 @@ function row(item) {
       { class: "actions" },
       state === "exists" && rowButton("Replace", key, false, () => overwrite([item])),
       state === "failed" && rowButton("Retry", key, false, () => retry([item])),
-      rowButton(state === "exists" ? "Skip" : "Cancel", key, finishing, () => {
-        if (canCancel(item)) drop(item);
-      }),
+      rowButton(state === "exists" ? "Skip" : "Cancel", key, finishing, () => cancel(item)),
     ),
   );
 }
