@@ -43,3 +43,16 @@ pub const fn socket(stream: &Stream) -> Option<&TcpStream> {
     };
     Some(stream)
 }
+
+/// Tells whether the other end of a connection has closed it.
+pub type HangUp = Box<dyn Fn() -> bool + Send + Sync>;
+
+/// Observes a simulated connection. For any other, ask its [`socket`].
+pub fn simulated_hang_up(stream: &Stream) -> Option<HangUp> {
+    #[cfg(feature = "test-util")]
+    if let Stream::Simulated(link) = stream {
+        return Some(link.hang_up());
+    }
+    let _ = stream;
+    None
+}

@@ -14,6 +14,8 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
 use tower::{BoxError, Service};
 
+use crate::HangUp;
+
 /// An operation of a simulated network.
 pub type Pending<'a, T> = Pin<Box<dyn Future<Output = io::Result<T>> + Send + 'a>>;
 
@@ -39,6 +41,9 @@ pub trait Port: Send + Sync {
 pub trait Link: AsyncRead + AsyncWrite + Send + Sync + Unpin {
     /// The address of the other end.
     fn peer(&self) -> SocketAddr;
+
+    /// Observes whether the other end has closed the connection.
+    fn hang_up(&self) -> HangUp;
 
     /// Reads without consuming.
     fn poll_peek(

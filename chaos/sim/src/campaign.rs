@@ -27,7 +27,7 @@ const ALLOCATOR: &str = "glibc.malloc.tcache_count=4096:glibc.malloc.mmap_thresh
 
 /// The injected bugs, each with the items that a seed needs to reach it, and words of the failure
 /// that shows it.
-const BUGS: [(Bug, &[Item], &str); 21] = [
+const BUGS: [(Bug, &[Item], &str); 22] = [
     (
         Bug::AppendBeforeSync,
         &[Item::HungDrive],
@@ -101,6 +101,7 @@ const BUGS: [(Bug, &[Item], &str); 21] = [
         &[Item::LiveImport],
         "unsettled import",
     ),
+    (Bug::AbandonedWriteSent, &[Item::Pause], "abandoned"),
 ];
 
 /// The bug with this name.

@@ -100,6 +100,7 @@ items! {
     ClockJump 25 [],
     WrongClock 35 [],
     SlowClient 20 [],
+    Pause 40 [],
     TierFails 12 [TierMoves],
     TierThrottles 12 [TierMoves],
     TierLies 12 [TierMoves],

@@ -47,6 +47,8 @@ pub enum Bug {
     SharedAcknowledgement,
     /// A live import is cut over although its last pass left data at the source.
     UnsettledCutOver,
+    /// A gateway sends the command of a client that has left.
+    AbandonedWriteSent,
 }
 
 #[cfg(any(test, feature = "test-util"))]

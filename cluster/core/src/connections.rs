@@ -6,6 +6,7 @@
 //! server can close one between two requests instead; see [`Activity::gives_way`].
 
 mod connection;
+mod socket;
 mod stream;
 
 use std::collections::BTreeMap;

@@ -2,6 +2,7 @@
 //! module that names generated types.
 
 mod addresses;
+pub mod expiry;
 mod link;
 
 use std::collections::BTreeMap;
@@ -26,6 +27,7 @@ use tonic::{Code, Request, Status};
 
 use crate::api::encoding::{decode, encode};
 use crate::api::level::{Level, LevelError, Levels};
+use crate::env::Env;
 
 /// The generated service.
 #[expect(
@@ -40,6 +42,7 @@ pub(crate) mod pb {
 }
 
 use addresses::{Addresses, Source};
+use expiry::Clocks;
 
 #[doc(hidden)]
 pub use link::Link;
@@ -144,6 +147,8 @@ impl Identity {
             body: Bytes::from(encode(value)),
             newest: self.levels.newest().get(),
             level: self.levels.cluster().get(),
+            clock_ms: 0,
+            expires_ms: 0,
         }
     }
 
@@ -316,6 +321,7 @@ pub struct Peers {
     first_topology: Once,
     renumbered: AtomicBool,
     channels: Mutex<BTreeMap<(EnclosureId, Lane, usize), Dialed>>,
+    clocks: Clocks,
 }
 
 impl Peers {
@@ -338,7 +344,13 @@ impl Peers {
             first_topology: Once::new(),
             renumbered: AtomicBool::new(false),
             channels: Mutex::default(),
+            clocks: Clocks::new(Env::real().clock),
         })
+    }
+
+    /// The clocks by which commands between processes expire.
+    pub const fn clocks(&self) -> &Clocks {
+        &self.clocks
     }
 
     /// Records the enclosure and address of this process.

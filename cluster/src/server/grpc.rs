@@ -204,8 +204,19 @@ impl GrpcHandler {
         Response::new(self.service.peers().identity().seal(group, value))
     }
 
-    /// Adds the addresses of other replicas if an answer sends the caller there.
-    fn redirect(&self, answers: &[api::Result<Answer>], response: &mut Response<Envelope>) {
+    /// Serves a client request of a message, unless the message has expired (PROTOCOLS 2).
+    async fn answer(&self, message: &Envelope, call: &Call) -> api::Result<Answer> {
+        if !self.service.peers().clocks().admits(message.expires_ms) {
+            let text = "the command expired on its way to the leader; retry it";
+            return Err(MetadataError::Unavailable(text.to_owned()));
+        }
+        self.service.call_of(call, Level::new(message.newest)).await
+    }
+
+    /// Adds this process's time, and the addresses of other replicas if an answer sends the caller
+    /// there.
+    fn inform(&self, answers: &[api::Result<Answer>], response: &mut Response<Envelope>) {
+        response.get_mut().clock_ms = self.service.peers().clocks().now_ms();
         let redirect = answers.iter().find_map(|answer| match answer {
             Err(MetadataError::NotLeader { leader }) => Some(leader.and_then(enclosure)),
             _ => None,
@@ -239,10 +250,9 @@ impl GrpcService for GrpcHandler {
     async fn call(&self, request: Request<Envelope>) -> Result<Response<Envelope>, Status> {
         let group = self.admit(&request)?;
         let call: Call = open(request.get_ref())?;
-        let newest = Level::new(request.get_ref().newest);
-        let answer = self.service.call_of(&call, newest).await;
+        let answer = self.answer(request.get_ref(), &call).await;
         let mut response = self.seal(group, &answer);
-        self.redirect(std::slice::from_ref(&answer), &mut response);
+        self.inform(std::slice::from_ref(&answer), &mut response);
         Ok(response)
     }
 
@@ -256,13 +266,14 @@ impl GrpcService for GrpcHandler {
             let text = format!("a batch has {count} requests; send at most {BATCH_LEN_MAX}");
             return Err(Status::invalid_argument(text));
         }
-        let newest = Level::new(request.get_ref().newest);
         // Proposals that reach the Raft task together are logged and replicated together.
-        let answers = calls.iter().map(|call| self.service.call_of(call, newest));
+        let answers = calls
+            .iter()
+            .map(|call| self.answer(request.get_ref(), call));
         let answers = futures::future::join_all(answers).await;
         let answers = fitting(&answers);
         let mut response = self.seal(group, &answers);
-        self.redirect(answers, &mut response);
+        self.inform(answers, &mut response);
         Ok(response)
     }
 

@@ -113,9 +113,7 @@ impl Store {
                 key: write.key.to_owned(),
                 op,
             };
-            let waiter = write.waiter.cloned().unwrap_or_default();
-            waiter.require()?;
-            let is_abandoned = Box::new(move || waiter.has_left());
+            let is_abandoned = write.waiter.unwrap_or(&Waiter::default()).has_left();
             let outcome = match write.added {
                 Some(added) => quota::write(self, bucket, added, command, is_abandoned).await?,
                 None => self.metadata.write_unless(command, is_abandoned).await?,

@@ -33,6 +33,9 @@ impl Scenario {
         if has(Item::SlowClient) && !has(Item::SmallDrives) {
             self.beside_clients(self.read_slowly()).await?;
         }
+        if has(Item::Pause) {
+            self.beside_clients(self.drill_pauses()).await?;
+        }
         if has(Item::CancelJob) {
             self.beside_clients(self.cancel_job()).await?;
         }

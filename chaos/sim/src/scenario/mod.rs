@@ -14,6 +14,7 @@ mod model;
 mod nas;
 mod old_metadata;
 mod operator;
+mod pauses;
 mod ranges;
 mod recovery;
 mod settle;

@@ -3,13 +3,14 @@
 //! turmoil's own partitions drop segments for good, whereas TCP sends them again.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, IoSlice};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::pin::Pin;
 use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
+use enfilade_net::HangUp;
 use enfilade_net::simulated::{self, Link, Network, Pending, Port};
 use rand::RngExt as _;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, ReadBuf};
@@ -43,6 +44,10 @@ struct Links {
     stalls: BTreeMap<(Host, Host), u32>,
     /// How often the connections between two hosts were reset, with the lower host first.
     resets: BTreeMap<(Host, Host), u32>,
+    /// The hosts whose processes are paused.
+    paused: BTreeSet<Host>,
+    /// The addresses from which clients had S3 connections that they have closed.
+    hung_up: BTreeSet<SocketAddr>,
     waiting: Vec<Waker>,
     /// The number of faults that corrupt the data port's traffic.
     noises: u32,
@@ -82,6 +87,28 @@ impl Drop for Stall {
     }
 }
 
+/// Keeps a process from hearing and from being heard, until it is dropped. As for a process that is
+/// stopped, its kernel still accepts connections and data. Its timers do run.
+pub(crate) struct Pause(Host);
+
+impl Pause {
+    pub(crate) fn new(host: Host) -> Self {
+        let is_new = LINKS.with_borrow_mut(|links| links.paused.insert(host));
+        assert!(is_new, "{host} is already paused");
+        Self(host)
+    }
+}
+
+impl Drop for Pause {
+    fn drop(&mut self) {
+        let waiting = LINKS.with_borrow_mut(|links| {
+            links.paused.remove(&self.0);
+            std::mem::take(&mut links.waiting)
+        });
+        waiting.into_iter().for_each(Waker::wake);
+    }
+}
+
 /// Flips bits in some large segments to and from data ports, until it is dropped.
 pub(crate) struct Noise(());
 
@@ -115,6 +142,16 @@ fn poll_open(from: Host, to: Host, cx: &Context<'_>) -> Poll<()> {
             .get(&(from, to))
             .is_none_or(|count| *count == 0)
         {
+            return Poll::Ready(());
+        }
+        links.waiting.push(cx.waker().clone());
+        Poll::Pending
+    })
+}
+
+fn poll_running(host: Host, cx: &Context<'_>) -> Poll<()> {
+    LINKS.with_borrow_mut(|links| {
+        if !links.paused.contains(&host) {
             return Poll::Ready(());
         }
         links.waiting.push(cx.waker().clone());
@@ -183,6 +220,7 @@ struct Connection {
     /// Present until it is dropped.
     stream: Option<TcpStream>,
     own: Host,
+    local: SocketAddr,
     peer: SocketAddr,
     /// The resets of its link when it was opened.
     resets: u32,
@@ -193,9 +231,14 @@ struct Connection {
 impl Connection {
     fn link(stream: TcpStream) -> io::Result<Box<dyn Link>> {
         let (local, peer) = (stream.local_addr()?, stream.peer_addr()?);
+        if peer.port() == S3_PORT {
+            // An earlier connection may have had this address.
+            LINKS.with_borrow_mut(|links| links.hung_up.remove(&local));
+        }
         Ok(Box::new(Self {
             stream: Some(stream),
             own: Host::at(local),
+            local,
             peer,
             resets: resets(Host::at(local), Host::at(peer)),
             segment: match local.port() {
@@ -218,6 +261,8 @@ impl Connection {
     }
 
     fn poll_receives(&self, cx: &Context<'_>) -> Poll<io::Result<()>> {
+        ready!(poll_running(self.own, cx));
+        ready!(poll_running(Host::at(self.peer), cx));
         ready!(poll_open(Host::at(self.peer), self.own, cx));
         Poll::Ready(self.check())
     }
@@ -226,6 +271,9 @@ impl Connection {
 /// turmoil's reset discards what the peer has not read yet, whereas Linux delivers it first.
 impl Drop for Connection {
     fn drop(&mut self) {
+        if self.peer.port() == S3_PORT {
+            LINKS.with_borrow_mut(|links| links.hung_up.insert(self.local));
+        }
         if let (Some(mut stream), Ok(runtime)) = (self.stream.take(), Handle::try_current()) {
             runtime.spawn(async move {
                 let _ = stream.shutdown().await;
@@ -242,6 +290,11 @@ impl Link for Connection {
             Host::OPERATOR => (Ipv4Addr::LOCALHOST, self.peer.port()).into(),
             _ => self.peer,
         }
+    }
+
+    fn hang_up(&self) -> HangUp {
+        let peer = self.peer;
+        Box::new(move || LINKS.with_borrow(|links| links.hung_up.contains(&peer)))
     }
 
     fn poll_peek(

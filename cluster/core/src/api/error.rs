@@ -43,7 +43,16 @@ pub enum MetadataError {
 
 /// The error for a write that was given up before any attempt could have been applied.
 pub(crate) fn abandoned() -> MetadataError {
-    MetadataError::Unavailable("the caller gave up the write before it was sent".to_owned())
+    MetadataError::Unavailable(ABANDONED.to_owned())
+}
+
+const ABANDONED: &str = "the caller gave up the write before it was sent";
+
+impl MetadataError {
+    /// Whether a command was withheld, and had no effect, because its caller had given it up.
+    pub fn is_abandoned(&self) -> bool {
+        matches!(self, Self::Unavailable(text) if text == ABANDONED)
+    }
 }
 
 /// Whether and how to retry a request.

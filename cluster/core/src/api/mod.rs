@@ -85,7 +85,7 @@ use work::{NoWork, WorkClient};
 pub type Result<T> = std::result::Result<T, MetadataError>;
 
 /// Tells whether the caller of a write has given it up.
-pub type IsAbandoned = Box<dyn Fn() -> bool + Send + Sync>;
+pub type IsAbandoned = Arc<dyn Fn() -> bool + Send + Sync>;
 
 /// Client interface of the metadata service.
 ///
@@ -104,17 +104,12 @@ pub trait MetadataClient: Send + Sync + 'static {
     async fn write(&self, request: WriteRequest) -> Result<Outcome>;
 
     /// Like [`MetadataClient::write`], but fails instead of sending or resending a command that is
-    /// abandoned. An attempt that has begun is awaited. The default checks only before the first.
+    /// abandoned (PROTOCOLS 2). An attempt that has been sent is awaited.
     async fn write_unless(
         &self,
         request: WriteRequest,
         is_abandoned: IsAbandoned,
-    ) -> Result<Outcome> {
-        match is_abandoned() {
-            true => Err(error::abandoned()),
-            false => self.write(request).await,
-        }
-    }
+    ) -> Result<Outcome>;
 
     /// Returns the record of the current or the given version of an object, or `None` if it does
     /// not exist. A delete marker is returned as a record of its own kind.
@@ -243,6 +238,15 @@ pub trait MetadataClient: Send + Sync + 'static {
 
     /// Proposes a command to the root group.
     async fn root(&self, request: RequestId, command: RootCommand) -> Result<RootOutcome>;
+
+    /// Like [`MetadataClient::root`], but fails instead of sending or resending a command that is
+    /// abandoned. A change of several steps is completed once its first has been applied.
+    async fn root_unless(
+        &self,
+        request: RequestId,
+        command: RootCommand,
+        is_abandoned: IsAbandoned,
+    ) -> Result<RootOutcome>;
 
     /// Waits until the root state is newer than revision `since` or `wait` elapses, and returns it.
     /// The view omits sealed volumes; fetch those by id.

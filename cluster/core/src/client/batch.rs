@@ -15,11 +15,12 @@ use parking_lot::{Mutex, RwLock};
 use tokio::sync::{Semaphore, oneshot};
 
 use super::in_process::lost;
-use super::remote::{self, call_replica};
-use crate::api::Result;
+use super::remote::Message;
 use crate::api::command::PartitionCommand;
 use crate::api::encoding::encoded_len;
+use crate::api::error;
 use crate::api::level::Level;
+use crate::api::{IsAbandoned, Result};
 use crate::call::{Answer, Call};
 use crate::env::is_simulated;
 use crate::wire::Peers;
@@ -46,16 +47,26 @@ static CONNECTIONS: LazyLock<usize> = LazyLock::new(|| {
 pub(super) struct Batcher(RwLock<BTreeMap<(EnclosureId, PartitionId, bool), Arc<Queue>>>);
 
 impl Batcher {
-    /// Like [`call_replica`], but the request may share its message with others.
+    /// Sends one request to one replica, unless it is abandoned first. It may share its message
+    /// with others.
     pub(super) async fn call(
         &self,
         peers: &Peers,
         replica: EnclosureId,
         call: &Call,
         limit: Duration,
+        is_abandoned: Option<&IsAbandoned>,
     ) -> Result<Answer> {
         // Boxed, because callers move this future several times.
-        let alone = || Box::pin(call_replica(peers, replica, call, limit));
+        let alone = || {
+            Box::pin(async move {
+                let message = Message::new(peers, replica, call, limit, 0)?;
+                if is_abandoned.is_some_and(|check| check()) {
+                    return Err(error::abandoned());
+                }
+                message.send_one(call).await
+            })
+        };
         let batches = peers.identity().levels().cluster() >= Level::SECOND && is_small(call);
         let Some(group) = call.group().filter(|_| batches) else {
             return alone().await;
@@ -64,10 +75,10 @@ impl Batcher {
         if let Ok(_slot) = queue.slots.try_acquire() {
             return alone().await;
         }
-        let client = remote::connect(peers, replica, call, queue.next_connection())?;
-        let identity = peers.identity().clone();
-        let send = move |calls| remote::call_batch(client, identity, calls, limit);
-        match tokio::time::timeout(limit, queue.join(call.clone(), send)).await {
+        let message = Message::new(peers, replica, call, limit, queue.next_connection())?;
+        let send = move |calls| message.send_batch(calls);
+        let answered = queue.join(call.clone(), is_abandoned.cloned(), send);
+        match tokio::time::timeout(limit, answered).await {
             Ok(Ok(answer)) => answer,
             // The response had no room for this answer.
             Ok(Err(_)) if !call.writes() => alone().await,
@@ -94,7 +105,12 @@ fn is_small(call: &Call) -> bool {
     }
 }
 
-type Pending = (Call, oneshot::Sender<Result<Answer>>);
+/// A request that waits for its batch to leave.
+struct Pending {
+    call: Call,
+    is_abandoned: Option<IsAbandoned>,
+    caller: oneshot::Sender<Result<Answer>>,
+}
 
 struct Queue {
     /// One permit for each message that may be in flight.
@@ -131,14 +147,23 @@ impl Queue {
 
     /// Adds a request to the next batch. The `send` of some caller sends that batch, in a task of
     /// its own, so that no caller's cancellation affects the others.
-    fn join<S, F>(self: &Arc<Self>, call: Call, send: S) -> oneshot::Receiver<Result<Answer>>
+    fn join<S, F>(
+        self: &Arc<Self>,
+        call: Call,
+        is_abandoned: Option<IsAbandoned>,
+        send: S,
+    ) -> oneshot::Receiver<Result<Answer>>
     where
         S: FnOnce(Vec<Call>) -> F + Send + 'static,
         F: Future<Output = Result<Vec<Result<Answer>>>> + Send + 'static,
     {
-        let (answer, answered) = oneshot::channel();
+        let (caller, answered) = oneshot::channel();
         let mut next = self.next.lock();
-        next.calls.push((call, answer));
+        next.calls.push(Pending {
+            call,
+            is_abandoned,
+            caller,
+        });
         if next.calls.len() >= BATCH_CALLS_MAX {
             let batch = std::mem::take(&mut next.calls);
             drop(next);
@@ -157,16 +182,24 @@ impl Queue {
 }
 
 /// Sends the requests whose callers still wait, and passes each caller its answer.
-async fn deliver<S, F>(mut batch: Vec<Pending>, send: S)
+async fn deliver<S, F>(batch: Vec<Pending>, send: S)
 where
     S: FnOnce(Vec<Call>) -> F,
     F: Future<Output = Result<Vec<Result<Answer>>>>,
 {
-    batch.retain(|(_, caller)| !caller.is_closed());
-    if batch.is_empty() {
+    let mut calls = Vec::with_capacity(batch.len());
+    let mut callers = Vec::with_capacity(batch.len());
+    for pending in batch {
+        if pending.is_abandoned.is_some_and(|check| check()) {
+            let _ = pending.caller.send(Err(error::abandoned()));
+        } else if !pending.caller.is_closed() {
+            calls.push(pending.call);
+            callers.push(pending.caller);
+        }
+    }
+    if calls.is_empty() {
         return;
     }
-    let (calls, callers): (Vec<_>, Vec<_>) = batch.into_iter().unzip();
     let answers = send(calls).await;
     let answers = answers.unwrap_or_else(|error| vec![Err(error); callers.len()]);
     for (caller, answer) in callers.into_iter().zip(answers) {
@@ -196,15 +229,24 @@ mod tests {
 
     impl Subject {
         fn join(&self, limit: u32) -> oneshot::Receiver<Result<Answer>> {
+            self.join_unless(limit, None)
+        }
+
+        fn join_unless(
+            &self,
+            limit: u32,
+            is_abandoned: Option<IsAbandoned>,
+        ) -> oneshot::Receiver<Result<Answer>> {
             let sent = Arc::clone(&self.sent);
-            self.queue.join(Call::Ledger { limit }, move |calls| {
-                sent.lock().push(calls.len());
-                let answers = calls.iter().map(|call| match call {
-                    Call::Ledger { limit } => answer(*limit),
-                    other => panic!("{other:?}"),
-                });
-                ready(Ok(answers.collect()))
-            })
+            self.queue
+                .join(Call::Ledger { limit }, is_abandoned, move |calls| {
+                    sent.lock().push(calls.len());
+                    let answers = calls.iter().map(|call| match call {
+                        Call::Ledger { limit } => answer(*limit),
+                        other => panic!("{other:?}"),
+                    });
+                    ready(Ok(answers.collect()))
+                })
         }
     }
 
@@ -234,6 +276,23 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
+    async fn a_request_that_is_abandoned_in_the_queue_is_not_sent() {
+        let subject = Subject::default();
+        let busy = subject.queue.slots.try_acquire_many(MESSAGES_MAX as u32);
+        let client = Arc::new(());
+        let waiting = Arc::downgrade(&client);
+        let has_left = Arc::new(move || waiting.upgrade().is_none());
+        let abandoned = subject.join_unless(1, Some(has_left));
+        let awaited = subject.join_unless(2, Some(Arc::new(|| false)));
+        tokio::task::yield_now().await;
+        drop(client);
+        drop(busy);
+        assert_eq!(abandoned.await, Ok(Err(error::abandoned())));
+        assert_eq!(awaited.await, Ok(answer(2)));
+        assert_eq!(*subject.sent.lock(), [1]);
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn a_failed_message_fails_all_requests_and_a_short_response_drops_the_last() {
         let error = MetadataError::UnknownOutcome("lost".to_owned());
         let failed = Some(Err(error.clone()));
@@ -243,7 +302,7 @@ mod tests {
         ] {
             let queue = Arc::<Queue>::default();
             let callers = [response.clone(), response]
-                .map(|response| queue.join(Call::Groups, move |_| ready(response)));
+                .map(|response| queue.join(Call::Groups, None, move |_| ready(response)));
             let answers = join_all(callers).await.into_iter();
             let answers: Vec<_> = answers.map(|answer| answer.ok()).collect();
             assert_eq!(answers, expected);

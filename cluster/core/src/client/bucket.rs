@@ -42,13 +42,13 @@ impl<T: Transport> Client<T> {
         &self,
         request: RequestId,
         command: RootCommand,
+        effort: &mut RetryState,
     ) -> Result<RootOutcome> {
-        let mut effort = self.effort();
-        let bucket = match self.propose_root(request, command, &mut effort).await? {
+        let bucket = match self.propose_root(request, command, effort).await? {
             Ok(RootReply::Bucket(bucket)) => bucket,
             outcome => return Ok(outcome),
         };
-        let driven = self.drive_versioning(&bucket, &mut effort).await?;
+        let driven = self.drive_versioning(&bucket, effort).await?;
         Ok(driven.map(|_| {
             RootReply::Bucket(Bucket {
                 versioning: bucket.pending.unwrap_or(bucket.versioning),
@@ -63,10 +63,10 @@ impl<T: Transport> Client<T> {
         &self,
         request: RequestId,
         begin: RootCommand,
+        effort: &mut RetryState,
     ) -> Result<RootOutcome> {
-        let mut effort = self.effort();
-        match self.propose_root(request, begin, &mut effort).await? {
-            Ok(RootReply::Bucket(bucket)) => self.drive_deletion(&bucket, &mut effort).await,
+        match self.propose_root(request, begin, effort).await? {
+            Ok(RootReply::Bucket(bucket)) => self.drive_deletion(&bucket, effort).await,
             Ok(_) => Err(MetadataError::Undecodable(
                 "the response to a bucket deletion contains no bucket".to_owned(),
             )),
@@ -121,10 +121,10 @@ impl<T: Transport> Client<T> {
         &self,
         request: RequestId,
         begin: RootCommand,
+        effort: &mut RetryState,
     ) -> Result<RootOutcome> {
-        let mut effort = self.effort();
-        match self.propose_root(request, begin, &mut effort).await? {
-            Ok(RootReply::Bucket(bucket)) => self.drive_versioning(&bucket, &mut effort).await,
+        match self.propose_root(request, begin, effort).await? {
+            Ok(RootReply::Bucket(bucket)) => self.drive_versioning(&bucket, effort).await,
             outcome => Ok(outcome),
         }
     }

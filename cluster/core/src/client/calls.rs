@@ -12,7 +12,7 @@ use enfilade_placement::{
 };
 
 use super::bucket::acked;
-use super::retry::{Client, RetryState, Transport, unexpected};
+use super::retry::{Client, Transport, unexpected};
 use crate::api::clocks::ClockReadings;
 use crate::api::command::{Outcome, PartitionCommand, PartitionEnvelope, Refusal, WriteRequest};
 use crate::api::document::{DocumentPage, DocumentQuery};
@@ -33,7 +33,7 @@ use crate::api::reads::{ReadReport, Retention};
 use crate::api::record::{Blob, ObjectRecord, UploadRecord, VersionId};
 use crate::api::restore::{ExportPart, ExportQuery, FoundQuery, FoundShard};
 use crate::api::roles::{MetaHeartbeat, RoleReport};
-use crate::api::root::{LedgerQuery, LedgerRow, RootCommand, RootEnvelope, RootOutcome, RootView};
+use crate::api::root::{LedgerQuery, LedgerRow, RootCommand, RootOutcome, RootView};
 use crate::api::work::WorkClient;
 use crate::api::{IsAbandoned, MetadataClient, Result, upload_from_parts};
 use crate::call::{Answer, Call};
@@ -85,37 +85,11 @@ impl<T: Transport> Client<T> {
         expect!(&call, self.ask_root(&call).await?, Answer::MetaBeat)
     }
 
-    pub(super) async fn propose_root(
-        &self,
-        request: RequestId,
-        command: RootCommand,
-        effort: &mut RetryState,
-    ) -> Result<RootOutcome> {
-        if crate::env::gives_up() {
-            return Err(MetadataError::Unavailable("a simulated failure".to_owned()));
-        }
-        self.require(command.since(), effort).await?;
-        let deadline = self.deadline(PartitionId::ROOT, effort).await?;
-        let mut call = Call::Root(RootEnvelope {
-            request,
-            deadline,
-            command,
-        });
-        let answer = self.submit(&mut call, effort).await?;
-        expect!(&call, answer, Answer::Root)
-    }
-}
-
-#[async_trait]
-impl<T: Transport> MetadataClient for Client<T> {
-    async fn write(&self, request: WriteRequest) -> Result<Outcome> {
-        self.write_unless(request, Box::new(|| false)).await
-    }
-
-    async fn write_unless(
+    /// Proposes a single-key command to the key's partition, rerouting if the route is stale.
+    async fn write_key(
         &self,
         request: WriteRequest,
-        is_abandoned: IsAbandoned,
+        is_abandoned: Option<IsAbandoned>,
     ) -> Result<Outcome> {
         let WriteRequest {
             request,
@@ -126,7 +100,7 @@ impl<T: Transport> MetadataClient for Client<T> {
         } = request;
         let row = ObjectKey::new(bucket, key.clone()).row_prefix();
         let mut effort = self.effort();
-        effort.is_abandoned = Some(is_abandoned);
+        effort.is_abandoned = is_abandoned;
         self.require(op.since(), &mut effort).await?;
         let (mut partition, epoch) = self.route(&row, &mut effort).await?;
         let deadline = self.deadline(partition, &mut effort).await?;
@@ -163,6 +137,21 @@ impl<T: Transport> MetadataClient for Client<T> {
             envelope = same;
             (partition, envelope.epoch) = self.route(&row, &mut effort).await?;
         }
+    }
+}
+
+#[async_trait]
+impl<T: Transport> MetadataClient for Client<T> {
+    async fn write(&self, request: WriteRequest) -> Result<Outcome> {
+        self.write_key(request, None).await
+    }
+
+    async fn write_unless(
+        &self,
+        request: WriteRequest,
+        is_abandoned: IsAbandoned,
+    ) -> Result<Outcome> {
+        self.write_key(request, Some(is_abandoned)).await
     }
 
     async fn object(
@@ -391,21 +380,16 @@ impl<T: Transport> MetadataClient for Client<T> {
     }
 
     async fn root(&self, request: RequestId, command: RootCommand) -> Result<RootOutcome> {
-        let guarded: &RootCommand = match &command {
-            RootCommand::IfBucket { command, .. } => command,
-            command => command,
-        };
-        match guarded {
-            RootCommand::BeginDeleteBucket { .. } => self.delete_bucket(request, command).await,
-            RootCommand::SetVersioning { .. } | RootCommand::RenewBucket { .. } => {
-                self.set_versioning(request, command).await
-            }
-            RootCommand::CreateBucketWith { .. } => self.create_bucket(request, command).await,
-            _ => {
-                self.propose_root(request, command, &mut self.effort())
-                    .await
-            }
-        }
+        self.change_root(request, command, None).await
+    }
+
+    async fn root_unless(
+        &self,
+        request: RequestId,
+        command: RootCommand,
+        is_abandoned: IsAbandoned,
+    ) -> Result<RootOutcome> {
+        self.change_root(request, command, Some(is_abandoned)).await
     }
 
     async fn watch(&self, since: u64, wait: Duration) -> Result<RootView> {

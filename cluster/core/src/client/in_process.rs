@@ -10,9 +10,9 @@ use enfilade_placement::EnclosureId;
 use super::batch::Batcher;
 use super::remote;
 use super::retry::{Client, ClientSettings, Transport};
-use crate::api::error::MetadataError;
+use crate::api::error::{self, MetadataError};
 use crate::api::root::RootView;
-use crate::api::{MetadataClient, Result};
+use crate::api::{IsAbandoned, MetadataClient, Result};
 use crate::call::{Answer, Call};
 use crate::env::Env;
 use crate::wire::Peers;
@@ -61,6 +61,32 @@ fn boxed_client(service: Box<dyn LocalService>) -> InProcess {
     Client::new(Local { service, batcher }, env, ClientSettings::default())
 }
 
+impl Local {
+    async fn send(
+        &self,
+        replica: EnclosureId,
+        call: &Call,
+        limit: Duration,
+        is_abandoned: Option<&IsAbandoned>,
+    ) -> Result<Answer> {
+        if replica != self.service.replica() {
+            let peers = self.service.peers();
+            let sent = self.batcher.call(peers, replica, call, limit, is_abandoned);
+            return sent.await;
+        }
+        if is_abandoned.is_some_and(|check| check()) {
+            return Err(error::abandoned());
+        }
+        let clock = &self.service.env().clock;
+        // Most reads end in their first poll, and then need no timer.
+        tokio::select! {
+            biased;
+            answer = self.service.call(call) => answer,
+            () = async { clock.sleep(limit).await } => Err(lost(call, "request timed out")),
+        }
+    }
+}
+
 #[async_trait]
 impl Transport for Local {
     fn replicas(&self) -> Vec<EnclosureId> {
@@ -72,17 +98,17 @@ impl Transport for Local {
     }
 
     async fn call(&self, replica: EnclosureId, call: &Call, limit: Duration) -> Result<Answer> {
-        if replica != self.service.replica() {
-            let peers = self.service.peers();
-            return self.batcher.call(peers, replica, call, limit).await;
-        }
-        let clock = &self.service.env().clock;
-        // Most reads end in their first poll, and then need no timer.
-        tokio::select! {
-            biased;
-            answer = self.service.call(call) => answer,
-            () = async { clock.sleep(limit).await } => Err(lost(call, "request timed out")),
-        }
+        self.send(replica, call, limit, None).await
+    }
+
+    async fn call_unless(
+        &self,
+        replica: EnclosureId,
+        call: &Call,
+        limit: Duration,
+        is_abandoned: &IsAbandoned,
+    ) -> Result<Answer> {
+        self.send(replica, call, limit, Some(is_abandoned)).await
     }
 
     fn learn(&self, view: &RootView) {

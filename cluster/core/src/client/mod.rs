@@ -8,6 +8,7 @@ mod hints;
 mod pages;
 mod pending;
 mod retry;
+mod root;
 mod route;
 mod search;
 mod usage;

@@ -18,9 +18,10 @@ use super::retry::{Client, ClientSettings, Transport};
 use crate::api::error::MetadataError;
 use crate::api::level::Level;
 use crate::api::root::RootView;
-use crate::api::{MetadataClient, Result};
+use crate::api::{IsAbandoned, MetadataClient, Result};
 use crate::call::{Answer, Call};
 use crate::env::Env;
+use crate::wire::expiry::PeerClock;
 use crate::wire::{Envelope, GrpcClient, Identity, Lane, Link, Peers, level_of, open};
 
 /// A client that reaches all replicas over gRPC.
@@ -50,7 +51,20 @@ impl Transport for Grpc {
     }
 
     async fn call(&self, replica: EnclosureId, call: &Call, limit: Duration) -> Result<Answer> {
-        self.batcher.call(&self.peers, replica, call, limit).await
+        let peers = &self.peers;
+        self.batcher.call(peers, replica, call, limit, None).await
+    }
+
+    async fn call_unless(
+        &self,
+        replica: EnclosureId,
+        call: &Call,
+        limit: Duration,
+        is_abandoned: &IsAbandoned,
+    ) -> Result<Answer> {
+        let peers = &self.peers;
+        let sent = (self.batcher).call(peers, replica, call, limit, Some(is_abandoned));
+        sent.await
     }
 
     fn learn(&self, view: &RootView) {
@@ -65,79 +79,100 @@ pub async fn call_replica(
     call: &Call,
     limit: Duration,
 ) -> Result<Answer> {
-    let (mut client, identity) = (connect(peers, replica, call, 0)?, peers.identity());
-    let response = client.call(request(identity, call, call, limit));
-    receive::<Result<Answer>>(identity, call, response, limit).await?
+    let message = Message::new(peers, replica, call, limit, 0)?;
+    message.send_one(call).await
 }
 
-/// Sends reads or writes of one group in one message, without retries. Returns the answers to the
-/// first requests, normally to all.
-pub(super) async fn call_batch(
-    mut client: GrpcClient<Link>,
+/// A message to one replica, before it has its requests.
+pub(super) struct Message {
+    client: GrpcClient<Link>,
     identity: Identity,
-    calls: Vec<Call>,
+    clock: Arc<PeerClock>,
+    /// See [`Envelope::expires_ms`].
+    expires_ms: u64,
     limit: Duration,
-) -> Result<Vec<Result<Answer>>> {
-    let Some(first) = calls.first() else {
-        return Ok(Vec::new());
-    };
-    let response = client.calls(request(&identity, first, &calls, limit));
-    receive(&identity, first, response, limit).await
 }
 
-/// Returns a client for a replica, if the cluster's level allows the request.
-pub(super) fn connect(
-    peers: &Peers,
-    replica: EnclosureId,
-    call: &Call,
-    connection: usize,
-) -> Result<GrpcClient<Link>> {
-    let allowed = peers.identity().levels().allow(call.name(), call.since());
-    allowed.map_err(|error| MetadataError::Invalid(error.to_string()))?;
-    let client = peers.client_on(replica, Lane::Calls, connection);
-    client.map_err(MetadataError::Unavailable)
-}
+impl Message {
+    /// Prepares a message for `call` and requests like it, if the cluster's level allows them. The
+    /// lifetime of commands begins now, so check afterwards whether they are abandoned.
+    pub(super) fn new(
+        peers: &Peers,
+        replica: EnclosureId,
+        call: &Call,
+        limit: Duration,
+        connection: usize,
+    ) -> Result<Self> {
+        let allowed = peers.identity().levels().allow(call.name(), call.since());
+        allowed.map_err(|error| MetadataError::Invalid(error.to_string()))?;
+        let client = peers.client_on(replica, Lane::Calls, connection);
+        let clock = peers.clocks().of(replica);
+        Ok(Self {
+            client: client.map_err(MetadataError::Unavailable)?,
+            identity: peers.identity().clone(),
+            expires_ms: if call.writes() { clock.expiry_ms() } else { 0 },
+            clock,
+            limit,
+        })
+    }
 
-/// Builds a message to the group of `call`.
-fn request(
-    identity: &Identity,
-    call: &Call,
-    body: &impl Serialize,
-    limit: Duration,
-) -> Request<Envelope> {
-    let group = call.group().unwrap_or(PartitionId::ROOT);
-    let mut request = identity.request(identity.seal(group, body));
-    // Propagate the timeout to the replica.
-    request.set_timeout(limit);
-    request
-}
+    /// Sends one request, without retries.
+    pub(super) async fn send_one(mut self, call: &Call) -> Result<Answer> {
+        let request = self.request(call, call);
+        let response = tokio::time::timeout(self.limit, self.client.call(request)).await;
+        self.receive::<Result<Answer>>(call, response.ok())?
+    }
 
-/// Waits for a response and decodes it. `call` decides whether a failure leaves the outcome
-/// unknown.
-async fn receive<T: DeserializeOwned>(
-    identity: &Identity,
-    call: &Call,
-    response: impl Future<Output = std::result::Result<Response<Envelope>, Status>>,
-    limit: Duration,
-) -> Result<T> {
-    let answer = match tokio::time::timeout(limit, response).await {
-        Ok(Ok(answer)) => answer.into_inner(),
-        Ok(Err(status)) => {
-            if let Some(level) = level_of(&status) {
-                identity.levels().learn(level);
+    /// Sends reads or writes of one group, without retries. Returns the answers to the first
+    /// requests, normally to all.
+    pub(super) async fn send_batch(mut self, calls: Vec<Call>) -> Result<Vec<Result<Answer>>> {
+        let Some(first) = calls.first() else {
+            return Ok(Vec::new());
+        };
+        let request = self.request(first, &calls);
+        let response = tokio::time::timeout(self.limit, self.client.calls(request)).await;
+        self.receive(first, response.ok())
+    }
+
+    /// Addresses `body` to the group of `call`.
+    fn request(&self, call: &Call, body: &impl Serialize) -> Request<Envelope> {
+        let group = call.group().unwrap_or(PartitionId::ROOT);
+        let mut envelope = self.identity.seal(group, body);
+        envelope.expires_ms = self.expires_ms;
+        let mut request = self.identity.request(envelope);
+        // Propagate the timeout to the replica.
+        request.set_timeout(self.limit);
+        request
+    }
+
+    /// Decodes a response, which is `None` after a timeout. `call` decides whether a failure leaves
+    /// the outcome unknown.
+    fn receive<T: DeserializeOwned>(
+        &self,
+        call: &Call,
+        response: Option<std::result::Result<Response<Envelope>, Status>>,
+    ) -> Result<T> {
+        let identity = &self.identity;
+        let answer = match response {
+            Some(Ok(answer)) => answer.into_inner(),
+            Some(Err(status)) => {
+                if let Some(level) = level_of(&status) {
+                    identity.levels().learn(level);
+                }
+                if identity.outlived(&status) {
+                    return Err(MetadataError::Unavailable(status.message().to_owned()));
+                }
+                return Err(error(call, &status));
             }
-            if identity.outlived(&status) {
-                return Err(MetadataError::Unavailable(status.message().to_owned()));
-            }
-            return Err(error(call, &status));
-        }
-        Err(_) => return Err(lost(call, "request timed out")),
-    };
-    identity
-        .check(&answer)
-        .map_err(|status| MetadataError::Forbidden(status.message().to_owned()))?;
-    // An undecodable response does not mean that the request had no effect.
-    open(&answer).map_err(|status| lost(call, status.message()))
+            None => return Err(lost(call, "request timed out")),
+        };
+        identity
+            .check(&answer)
+            .map_err(|status| MetadataError::Forbidden(status.message().to_owned()))?;
+        self.clock.hear(answer.clock_ms);
+        // An undecodable response does not mean that the request had no effect.
+        open(&answer).map_err(|status| lost(call, status.message()))
+    }
 }
 
 /// Returns the incarnation of each metadata service that responds. One that missed a restore

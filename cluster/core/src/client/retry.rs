@@ -29,6 +29,21 @@ pub trait Transport: Send + Sync + 'static {
     /// [`MetadataError::UnknownOutcome`] if it is a write that may have been applied.
     async fn call(&self, replica: EnclosureId, call: &Call, limit: Duration) -> Result<Answer>;
 
+    /// Like [`Self::call`], unless the request is abandoned before it leaves this process. A
+    /// transport that queues requests must check at the end of its queue.
+    async fn call_unless(
+        &self,
+        replica: EnclosureId,
+        call: &Call,
+        limit: Duration,
+        is_abandoned: &IsAbandoned,
+    ) -> Result<Answer> {
+        if is_abandoned() {
+            return Err(error::abandoned());
+        }
+        self.call(replica, call, limit).await
+    }
+
     /// Passes on a root view so that the transport can update its replica addresses.
     fn learn(&self, _view: &RootView) {}
 
@@ -123,16 +138,17 @@ impl<T: Transport> Client<T> {
     pub(super) async fn perform(&self, call: &Call, effort: &mut RetryState) -> Result<Answer> {
         let group = call.group().unwrap_or(PartitionId::ROOT);
         loop {
-            if effort.is_abandoned.as_ref().is_some_and(|check| check()) {
-                return Err(effort.uncertain.take().unwrap_or_else(error::abandoned));
-            }
             let Some((replica, hinted)) = self.next_replica(group, effort) else {
                 return Err(MetadataError::Unavailable(
                     "no metadata replica address is known".to_owned(),
                 ));
             };
             let limit = self.settings.attempt.saturating_add(call.wait());
-            let error = match self.transport.call(replica, call, limit).await {
+            let attempt = match &effort.is_abandoned {
+                Some(check) => self.transport.call_unless(replica, call, limit, check),
+                None => self.transport.call(replica, call, limit),
+            };
+            let error = match attempt.await {
                 Ok(answer) => {
                     self.leaders.set(group, Some(replica));
                     return Ok(answer);
@@ -143,7 +159,7 @@ impl<T: Transport> Client<T> {
                 effort.uncertain = Some(error.clone());
             }
             let is_final = error.retry() == Retry::Never || !self.transport.is_retried();
-            if is_final || matches!(error, MetadataError::StaleRoute(_)) {
+            if is_final || error.is_abandoned() || matches!(error, MetadataError::StaleRoute(_)) {
                 return Err(effort.uncertain.take().unwrap_or(error));
             }
             if self.follow_hint(group, replica, &error, effort) {

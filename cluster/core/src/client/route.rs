@@ -207,19 +207,19 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn an_abandoned_write_is_neither_sent_nor_resent() {
         let client = Arc::new(client());
-        let write = |number, is_abandoned| {
+        let write = |number, is_abandoned: crate::api::IsAbandoned| {
             client.transport.1.store(true, Ordering::SeqCst);
             client.write_unless(delete(RequestId::new(number)), is_abandoned)
         };
-        assert!(write(1, Box::new(|| false)).await.is_ok());
+        assert!(write(1, Arc::new(|| false)).await.is_ok());
 
-        let unsent = write(2, Box::new(|| true)).await;
-        assert!(matches!(unsent, Err(MetadataError::Unavailable(_))));
+        let unsent = write(2, Arc::new(|| true)).await;
+        assert!(unsent.unwrap_err().is_abandoned());
         assert!(client.transport.1.load(Ordering::SeqCst));
 
         let same = Arc::clone(&client);
         let was_sent = move || !same.transport.1.load(Ordering::SeqCst);
-        let in_doubt = write(3, Box::new(was_sent)).await;
+        let in_doubt = write(3, Arc::new(was_sent)).await;
         assert!(matches!(in_doubt, Err(MetadataError::UnknownOutcome(_))));
     }
 

@@ -2,7 +2,6 @@
 
 use std::io::{self, IoSlice};
 use std::net::IpAddr;
-use std::os::fd::{AsRawFd, RawFd};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -12,14 +11,10 @@ use std::time::Duration;
 use enfilade_net::Stream;
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::TcpStream;
 
 use super::Table;
+use super::socket::Socket;
 use crate::env::Clock;
-
-/// The kernel queues this many unsent bytes for a connection. Its default lets each paused client
-/// hold several MiB of socket memory. Bytes in flight do not count, so throughput is not limited.
-const UNSENT_MAX: libc::c_int = 256 << 10;
 
 /// Why a connection may be closed, in order of preference.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -55,8 +50,14 @@ struct State {
     evicted: bool,
     /// See [`Activity::linger`].
     lingers: bool,
-    /// The kernel's socket, while it is open.
-    socket: Option<RawFd>,
+    /// Present while the connection is open.
+    socket: Option<Socket>,
+    /// The bytes that were read.
+    received: u64,
+    /// Those of them after which the reader has come back for more.
+    processed: u64,
+    /// The tasks in [`Activity::input_processed`].
+    behind_input: Vec<Waker>,
     /// The tasks that wait to read and to write.
     wakers: [Option<Waker>; 2],
 }
@@ -113,7 +114,34 @@ impl Activity {
     pub fn has_hung_up(&self) -> bool {
         // The lock keeps the socket open.
         let state = self.0.state.lock();
-        state.socket.is_some_and(is_closed_by_peer)
+        state.socket.as_ref().is_none_or(Socket::is_closed_by_peer)
+    }
+
+    /// Waits until the task that reads the connection has processed all that has arrived by now.
+    pub async fn input_processed(&self) {
+        let arrived = {
+            let state = self.0.state.lock();
+            state.received + state.socket.as_ref().map_or(0, Socket::unread)
+        };
+        std::future::poll_fn(|cx| {
+            let mut state = self.0.state.lock();
+            if state.processed >= arrived || state.socket.is_none() {
+                return Poll::Ready(());
+            }
+            state.behind_input.push(cx.waker().clone());
+            Poll::Pending
+        })
+        .await;
+    }
+
+    /// Records an attempt to read, which has returned `len` bytes.
+    fn note_read(&self, len: usize) {
+        let mut state = self.0.state.lock();
+        state.processed = state.received;
+        state.received += len as u64;
+        let waiting = std::mem::take(&mut state.behind_input);
+        drop(state);
+        waiting.into_iter().for_each(Waker::wake);
     }
 
     fn is_lingering(&self) -> bool {
@@ -227,12 +255,7 @@ pub struct Connection {
 
 impl Connection {
     pub(super) fn new(stream: Stream, activity: Activity, entry: (Arc<Table>, u64)) -> Self {
-        if let Some(socket) = enfilade_net::socket(&stream)
-            && let Err(error) = socket.set_nodelay(true).and_then(|()| limit_unsent(socket))
-        {
-            tracing::debug!(%error, "failed to set socket options");
-        }
-        activity.0.state.lock().socket = enfilade_net::socket(&stream).map(AsRawFd::as_raw_fd);
+        activity.0.state.lock().socket = Socket::prepare(&stream);
         Self {
             stream,
             activity,
@@ -262,40 +285,11 @@ impl Connection {
     }
 }
 
-#[expect(
-    unsafe_code,
-    reason = "neither tokio nor rustix sets TCP_NOTSENT_LOWAT"
-)]
-fn limit_unsent(stream: &TcpStream) -> io::Result<()> {
-    let value = UNSENT_MAX;
-    let len = libc::socklen_t::try_from(size_of_val(&value)).map_err(io::Error::other)?;
-    let (level, name) = (libc::IPPROTO_TCP, libc::TCP_NOTSENT_LOWAT);
-    let pointer = (&raw const value).cast();
-    // SAFETY: the pointer refers to `len` live bytes that the call only reads, and the descriptor
-    // is open as long as `stream` is.
-    match unsafe { libc::setsockopt(stream.as_raw_fd(), level, name, pointer, len) } {
-        0 => Ok(()),
-        _ => Err(io::Error::last_os_error()),
-    }
-}
-
-#[expect(
-    unsafe_code,
-    reason = "tokio reports a hang-up only to the owner of the socket"
-)]
-fn is_closed_by_peer(socket: RawFd) -> bool {
-    let mut asked = libc::pollfd {
-        fd: socket,
-        events: libc::POLLRDHUP,
-        revents: 0,
-    };
-    // SAFETY: the pointer refers to one live entry, and the call does not wait.
-    unsafe { libc::poll(&raw mut asked, 1, 0) > 0 }
-}
-
 impl Drop for Connection {
     fn drop(&mut self) {
         self.activity.0.state.lock().socket = None;
+        // Wakes the tasks that wait for input.
+        self.activity.note_read(0);
         self.entry.0.remove(self.entry.1);
     }
 }
@@ -306,7 +300,9 @@ impl AsyncRead for Connection {
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
+        let before = buffer.filled().len();
         let outcome = Pin::new(&mut self.stream).poll_read(cx, buffer);
+        self.activity.note_read(buffer.filled().len() - before);
         self.activity.observe(Direction::Read, cx, outcome)
     }
 }

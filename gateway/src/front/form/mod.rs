@@ -63,7 +63,7 @@ pub(crate) async fn serve(
 ) -> S3Result<HttpResponse> {
     POST_OBJECT.check_intended(&head)?;
     let clock = &backend.env.clock;
-    let waiter = Waiter::new(call.as_ref(), clock);
+    let waiter = Waiter::new(call.as_ref());
     let form = tokio::select! {
         form = Form::read(head.header("content-type").unwrap_or_default(), body) => form?,
         () = clock.sleep(backend.settings.head_time) => return Err(errors::timed_out()),

@@ -87,7 +87,7 @@ impl RequestContext {
     /// body has `len` bytes of object data.
     ///
     /// # Errors
-    /// `SlowDown` when the wait or the queue is too long; 503 when the client has left.
+    /// `SlowDown` when the wait or the queue is too long.
     pub(crate) async fn await_qos(&mut self, backend: &Backend, len: u64) -> S3Result<()> {
         // A role is not a user, even if it has the name of one.
         let user = self
@@ -95,8 +95,7 @@ impl RequestContext {
             .filter(|one| one.arn().starts_with("arn:aws:iam:"));
         let bucket = self.admitted.as_ref().map(|bucket| bucket.id);
         self.extras.pass = backend.qos.pass(user.map(Caller::name), bucket);
-        self.extras.pass.admit(len).await?;
-        Ok(self.extras.waiter.require()?)
+        Ok(self.extras.pass.admit(len).await?)
     }
 
     /// The value of a query parameter that the operation takes.

@@ -8,6 +8,7 @@ use enfilade_core::api::root::{Bucket, RootCommand};
 use s3s::S3Result;
 
 use super::{Backend, errors};
+use crate::front::request::RequestContext;
 use crate::store::config::BucketConfig;
 use crate::store::remotes::RemoteKind;
 
@@ -46,36 +47,61 @@ impl Backend {
         )))
     }
 
-    /// Stores or replaces a configuration, which this gateway applies at once.
+    /// Stores or replaces a configuration of the request's bucket.
     ///
     /// # Errors
-    /// 501 below cluster level 2; see also [`errors::root_refusal`].
+    /// 501 below cluster level 2; see also [`Self::propose`].
     pub(crate) async fn put_config(
         &self,
-        bucket: &Bucket,
+        context: &RequestContext,
         kind: &str,
         body: Bytes,
     ) -> S3Result<()> {
-        let key = DocumentKey::bucket(bucket.id, kind);
-        self.edit_config(DocumentEdit::put(key, body)).await
+        let key = DocumentKey::bucket(context.bucket()?.id, kind);
+        self.edit_config(context, DocumentEdit::put(key, body))
+            .await
     }
 
-    /// Deletes a configuration, if it exists.
+    /// Deletes a configuration of the request's bucket, if it exists.
     ///
     /// # Errors
     /// As for [`Self::put_config`].
-    pub(crate) async fn delete_config(&self, bucket: &Bucket, kind: &str) -> S3Result<()> {
-        let key = DocumentKey::bucket(bucket.id, kind);
-        self.edit_config(DocumentEdit::delete(key)).await
+    pub(crate) async fn delete_config(&self, context: &RequestContext, kind: &str) -> S3Result<()> {
+        let key = DocumentKey::bucket(context.bucket()?.id, kind);
+        self.edit_config(context, DocumentEdit::delete(key)).await
     }
 
-    async fn edit_config(&self, edit: DocumentEdit) -> S3Result<()> {
+    /// Stores or deletes a configuration of any bucket.
+    ///
+    /// # Errors
+    /// As for [`Self::put_config`].
+    pub(crate) async fn edit_config(
+        &self,
+        context: &RequestContext,
+        edit: DocumentEdit,
+    ) -> S3Result<()> {
         self.require_level_2("Changing this bucket configuration")?;
         let command = RootCommand::EditDocuments {
             edits: vec![edit],
             expected: None,
         };
-        let outcome = self.metadata.root(self.request(), command).await;
+        self.propose(context, command).await
+    }
+
+    /// Proposes a command to the root group while the request's client waits, then refreshes the
+    /// view so that it shows the effect.
+    ///
+    /// # Errors
+    /// See [`errors::metadata`] and [`errors::root_refusal`].
+    pub(crate) async fn propose(
+        &self,
+        context: &RequestContext,
+        command: RootCommand,
+    ) -> S3Result<()> {
+        let has_left = context.extras.waiter.has_left();
+        let outcome = (self.metadata)
+            .root_unless(self.request(), command, has_left)
+            .await;
         let outcome = outcome.map_err(errors::metadata)?;
         self.root().await?;
         outcome.map(|_| ()).map_err(errors::root_refusal)

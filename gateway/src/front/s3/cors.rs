@@ -155,9 +155,7 @@ pub(crate) async fn put(
     _input: PutBucketCorsInput,
 ) -> S3Result<S3Response<PutBucketCorsOutput>> {
     let document = Rules::from_xml(&context.extras.body)?.to_xml()?;
-    backend
-        .put_config(context.bucket()?, Rules::KIND, document.0)
-        .await?;
+    backend.put_config(context, Rules::KIND, document.0).await?;
     Ok(S3Response::new(PutBucketCorsOutput {}))
 }
 
@@ -166,8 +164,6 @@ pub(crate) async fn delete(
     context: &RequestContext,
     _input: DeleteBucketCorsInput,
 ) -> S3Result<S3Response<DeleteBucketCorsOutput>> {
-    backend
-        .delete_config(context.bucket()?, Rules::KIND)
-        .await?;
+    backend.delete_config(context, Rules::KIND).await?;
     Ok(S3Response::new(DeleteBucketCorsOutput {}))
 }

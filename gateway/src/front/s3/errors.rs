@@ -144,6 +144,10 @@ pub(crate) fn unsupported(operation: &str, what: &str, advice: &str) -> S3Error 
 
 pub(crate) fn metadata(cause: MetadataError) -> S3Error {
     match cause {
+        _ if cause.is_abandoned() => unavailable(
+            "The client closed the connection before the request could take effect. Retry it, and \
+             keep the connection open until the response arrives",
+        ),
         MetadataError::Unavailable(_)
         | MetadataError::UnknownOutcome(_)
         | MetadataError::NotLeader { .. }

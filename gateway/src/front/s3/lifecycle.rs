@@ -131,7 +131,7 @@ pub(crate) async fn put(
         })?;
     }
     backend
-        .put_config(bucket, Lifecycle::KIND, document.0)
+        .put_config(context, Lifecycle::KIND, document.0)
         .await?;
     Ok(S3Response::new(PutBucketLifecycleConfigurationOutput {
         transition_default_minimum_object_size: lifecycle.minimum_size_dto(),
@@ -143,8 +143,6 @@ pub(crate) async fn delete(
     context: &RequestContext,
     _input: DeleteBucketLifecycleInput,
 ) -> S3Result<S3Response<DeleteBucketLifecycleOutput>> {
-    backend
-        .delete_config(context.bucket()?, Lifecycle::KIND)
-        .await?;
+    backend.delete_config(context, Lifecycle::KIND).await?;
     Ok(S3Response::new(DeleteBucketLifecycleOutput {}))
 }

@@ -173,9 +173,8 @@ pub(crate) async fn put_configuration(
 ) -> S3Result<S3Response<PutObjectLockConfigurationOutput>> {
     let document = Configuration::from_xml(&context.extras.body)?.to_xml();
     // The root group refuses the document unless versioning is enabled.
-    let bucket = context.bucket()?;
     backend
-        .put_config(bucket, Configuration::KIND, document)
+        .put_config(context, Configuration::KIND, document)
         .await?;
     Ok(S3Response::new(Default::default()))
 }

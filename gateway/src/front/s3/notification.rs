@@ -46,9 +46,9 @@ pub(crate) async fn put(
             }
         }
         (backend.require_remotes(RemoteKind::Webhook, &webhooks)).await?;
-        backend.put_config(bucket, kind, body.into()).await?;
+        backend.put_config(context, kind, body.into()).await?;
     } else if backend.is_level_2() {
-        backend.delete_config(bucket, kind).await?;
+        backend.delete_config(context, kind).await?;
     }
     Ok(S3Response::new(Default::default()))
 }

@@ -52,7 +52,7 @@ pub(crate) async fn put(
     }
     (backend.require_remotes(RemoteKind::Bucket, &rules.remotes())).await?;
     backend
-        .put_config(bucket, Rules::KIND, body.clone())
+        .put_config(context, Rules::KIND, body.clone())
         .await?;
     if rules
         .0
@@ -82,7 +82,7 @@ pub(crate) async fn delete(
 ) -> S3Result<S3Response<DeleteBucketReplicationOutput>> {
     let bucket = context.bucket()?;
     if backend.is_level_2() {
-        backend.delete_config(bucket, Rules::KIND).await?;
+        backend.delete_config(context, Rules::KIND).await?;
     }
     Ok(S3Response::new(Default::default()))
 }

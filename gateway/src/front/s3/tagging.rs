@@ -162,11 +162,13 @@ pub(crate) async fn put_bucket(
     _input: PutBucketTaggingInput,
 ) -> S3Result<S3Response<PutBucketTaggingOutput>> {
     let tags = parse_document(&context.extras.body, BUCKET_TAGS_MAX)?;
-    let (bucket, kind) = (context.bucket()?, BucketTags::KIND);
+    let kind = BucketTags::KIND;
     if tags.is_empty() {
-        backend.delete_config(bucket, kind).await?;
+        backend.delete_config(context, kind).await?;
     } else {
-        backend.put_config(bucket, kind, to_document(&tags)).await?;
+        backend
+            .put_config(context, kind, to_document(&tags))
+            .await?;
     }
     Ok(S3Response::new(PutBucketTaggingOutput {}))
 }
@@ -176,8 +178,7 @@ pub(crate) async fn delete_bucket(
     context: &RequestContext,
     _input: DeleteBucketTaggingInput,
 ) -> S3Result<S3Response<DeleteBucketTaggingOutput>> {
-    let bucket = context.bucket()?;
-    backend.delete_config(bucket, BucketTags::KIND).await?;
+    backend.delete_config(context, BucketTags::KIND).await?;
     Ok(S3Response::new(DeleteBucketTaggingOutput {}))
 }
 

@@ -318,7 +318,7 @@ impl Layer {
         exchange: &mut Exchange,
     ) -> S3Result<PreparedRequest> {
         let (backend, mut head) = (&self.0.backend, request.head);
-        let waiter = Waiter::new(request.call.as_ref(), &backend.env.clock);
+        let waiter = Waiter::new(request.call.as_ref());
         let operation = Operation::of(&head);
         exchange.operation = operation.as_ref().ok().map(|operation| operation.name);
         let (signed, payload) = authenticate(backend, &head).await?;

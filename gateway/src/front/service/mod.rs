@@ -8,6 +8,7 @@ mod error_fields;
 mod layer;
 mod metrics;
 mod notes;
+mod resets;
 mod server;
 mod spelling;
 #[cfg(test)]

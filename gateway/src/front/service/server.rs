@@ -23,7 +23,7 @@ use crate::front::proxy;
 use crate::front::s3::S3Settings;
 use crate::front::service::batch::{Batch, BatchedBody};
 use crate::front::service::layer::Layer;
-use crate::front::service::{Client, spelling};
+use crate::front::service::{Client, resets, spelling};
 use crate::front::throttle::Proof;
 
 /// The size of an HTTP/1.1 connection's read buffer and of its write buffer, and therefore the
@@ -50,7 +50,8 @@ const HTTPS_REQUIRED: &str = "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<Error
     <Code>InvalidRequest</Code>\
     <Message>This port accepts only HTTPS. Use an https:// endpoint.</Message></Error>";
 
-/// Serves HTTP/1.1 on an in-memory connection, as if `client` had opened it.
+/// Serves HTTP/1.1 on an in-memory connection, as if `client` had opened it. Closing the connection
+/// cancels its request (PROTOCOLS 2).
 pub(super) fn serve_local(
     layer: Layer,
     stream: DuplexStream,
@@ -64,7 +65,6 @@ pub(super) fn serve_local(
     let connection = hyper::server::conn::http1::Builder::new()
         .max_buf_size(BUFFER_BYTES)
         .max_headers(HEADERS_MAX)
-        .half_close(true)
         .serve_connection(TokioIo::new(stream), service);
     Box::pin(connection.map(|closed| {
         if let Err(error) = closed {
@@ -200,7 +200,13 @@ impl Server {
         // The layer marks the call as authenticated when it has verified the signature.
         let call = activity.begin();
         request.extensions_mut().insert(call.clone());
-        let response = self.layer.call(request).await?;
+        let is_multiplexed_write = stream.is_some() && !request.method().is_safe();
+        let response = if is_multiplexed_write {
+            let clock = &*self.layer.backend().env.clock;
+            resets::heed(Box::pin(self.layer.call(request)), activity, clock).await?
+        } else {
+            self.layer.call(request).await?
+        };
         // The request is in flight until its response body is dropped.
         let in_flight = (call, stream);
         Ok(response.map(|body| {

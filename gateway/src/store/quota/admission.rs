@@ -1,6 +1,7 @@
 //! Checks clients' writes against their quotas: before the data is stored, and again at the commit.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use enfilade_core::api::command::{Outcome, WriteRequest};
@@ -125,7 +126,7 @@ impl Admission {
             reservations.push(self.verdict(limit, limit.meter.reserve(&charge)).await?);
         }
         let ended = self.abandoned.clone();
-        let is_abandoned = Box::new(move || ended.is_cancelled() || is_abandoned());
+        let is_abandoned = Arc::new(move || ended.is_cancelled() || is_abandoned());
         let outcome = self
             .store
             .metadata

@@ -6,6 +6,7 @@
 pub(crate) mod request;
 
 use bytes::Bytes;
+use enfilade_core::api::document::{DocumentEdit, DocumentKey};
 use enfilade_core::api::extension::{
     Acl, Amendment, Extension, Grant, Grantee, OwnedBy, Permission,
 };
@@ -166,17 +167,24 @@ pub(crate) fn of_bucket(backend: &Backend, bucket: &Bucket) -> S3Result<Vec<Gran
 /// Replaces the ACL of a bucket.
 pub(crate) async fn set_on_bucket(
     backend: &Backend,
+    context: &RequestContext,
     bucket: &Bucket,
     grants: Vec<Grant>,
 ) -> S3Result<()> {
     // Another gateway may have disabled or blocked ACLs a moment ago.
     backend.root().await?;
     check_settable(backend, bucket, &grants)?;
+    // `CreateBucket` gets here too, and its context has no bucket.
+    let key = DocumentKey::bucket(bucket.id, BucketAcl::KIND);
     if grants == private(account_of(bucket)) {
-        return backend.delete_config(bucket, BucketAcl::KIND).await;
+        return backend
+            .edit_config(context, DocumentEdit::delete(key))
+            .await;
     }
     let body = BucketAcl { grants }.to_document()?;
-    backend.put_config(bucket, BucketAcl::KIND, body).await
+    backend
+        .edit_config(context, DocumentEdit::put(key, body))
+        .await
 }
 
 fn are_disabled(backend: &Backend, bucket: &Bucket) -> S3Result<bool> {
@@ -253,7 +261,7 @@ pub(crate) async fn put_bucket(
 ) -> S3Result<S3Response<PutBucketAclOutput>> {
     let bucket = context.bucket()?;
     let grants = request::of_put(backend, context, bucket, account_of(bucket))?;
-    set_on_bucket(backend, bucket, grants).await?;
+    set_on_bucket(backend, context, bucket, grants).await?;
     Ok(S3Response::new(PutBucketAclOutput {}))
 }
 

@@ -11,8 +11,8 @@ use s3s::{S3ErrorCode, S3Response, S3Result};
 use crate::front::auth::signature_required;
 use crate::front::request::RequestContext;
 use crate::front::s3::acl::{self, BucketAcl};
+use crate::front::s3::bucket::CLASSIC;
 use crate::front::s3::bucket::ownership::{self, Ownership};
-use crate::front::s3::bucket::{CLASSIC, propose};
 use crate::front::s3::tagging::{self, BucketTags};
 use crate::front::s3::{Backend, errors};
 use crate::store::config::BucketConfig;
@@ -134,7 +134,7 @@ pub(crate) async fn create(
             created_ms,
         },
     };
-    match propose(backend, command).await {
+    match backend.propose(context, command).await {
         Err(error) if *error.code() == S3ErrorCode::BucketAlreadyOwnedByYou => {
             let root = backend.view.root();
             let bucket = root.buckets.get(&input.bucket).filter(|one| !one.deleting);
@@ -179,6 +179,6 @@ async fn recreate(
     if !context.allows(backend, "s3:PutBucketAcl", bucket, None, None, None) {
         return Ok(false);
     }
-    acl::set_on_bucket(backend, bucket, grants).await?;
+    acl::set_on_bucket(backend, context, bucket, grants).await?;
     Ok(true)
 }

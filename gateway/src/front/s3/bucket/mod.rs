@@ -10,7 +10,7 @@ pub(crate) mod public_access;
 use std::time::Duration;
 
 use enfilade_core::api::command::Versioning;
-use enfilade_core::api::root::{Bucket, RootCommand, RootRefusal};
+use enfilade_core::api::root::{RootCommand, RootRefusal};
 use s3s::dto::{
     self, BucketLocationConstraint, BucketVersioningStatus, DeleteBucketInput, DeleteBucketOutput,
     GetBucketLocationInput, GetBucketLocationOutput, GetBucketVersioningInput,
@@ -38,26 +38,23 @@ const DELETE_POLL: Duration = Duration::from_millis(25);
 /// The most buckets of one page.
 const PAGE_MAX: i32 = 10_000;
 
-/// Proposes a command to the root group, then refreshes the view so that it shows the effect.
-async fn propose(backend: &Backend, command: RootCommand) -> S3Result<()> {
-    let outcome = backend.metadata.root(backend.request(), command).await;
-    let outcome = outcome.map_err(errors::metadata)?;
-    backend.root().await?;
-    outcome.map(|_| ()).map_err(errors::root_refusal)
-}
-
 /// Proposes a command that names a bucket, so that it cannot reach a later bucket of that name.
-async fn propose_for(backend: &Backend, bucket: &Bucket, command: RootCommand) -> S3Result<()> {
+async fn propose_for(
+    backend: &Backend,
+    context: &RequestContext,
+    command: RootCommand,
+) -> S3Result<()> {
     // At level 1 all buckets have the same owner and no policy.
     if !backend.is_level_2() {
-        return propose(backend, command).await;
+        return backend.propose(context, command).await;
     }
+    let bucket = context.bucket()?;
     let command = RootCommand::IfBucket {
         name: bucket.name.clone(),
         id: bucket.id,
         command: Box::new(command),
     };
-    propose(backend, command).await
+    backend.propose(context, command).await
 }
 
 pub(crate) async fn head(
@@ -80,7 +77,7 @@ pub(crate) async fn delete(
     // The metadata service fences the bucket, checks that it is empty and removes it, resuming
     // after any crash (PROTOCOLS 6). The result appears in the root state.
     let name = bucket.name.clone();
-    propose_for(backend, bucket, RootCommand::BeginDeleteBucket { name }).await?;
+    propose_for(backend, context, RootCommand::BeginDeleteBucket { name }).await?;
     let began = backend.env.clock.now();
     loop {
         let root = backend.root().await?;
@@ -156,7 +153,7 @@ pub(crate) async fn set_versioning(
     // Returns once every partition of the bucket has applied the change (PROTOCOLS 6).
     propose_for(
         backend,
-        bucket,
+        context,
         RootCommand::SetVersioning { name, versioning },
     )
     .await?;

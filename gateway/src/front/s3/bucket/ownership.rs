@@ -120,7 +120,7 @@ pub(crate) async fn put(
         ownership.check_bucket_acl(account_of(bucket), &acl.grants)?;
     }
     let body = ownership.to_document();
-    backend.put_config(bucket, Ownership::KIND, body).await?;
+    backend.put_config(context, Ownership::KIND, body).await?;
     Ok(S3Response::new(PutBucketOwnershipControlsOutput {}))
 }
 
@@ -129,7 +129,6 @@ pub(crate) async fn delete(
     context: &RequestContext,
     _input: DeleteBucketOwnershipControlsInput,
 ) -> S3Result<S3Response<DeleteBucketOwnershipControlsOutput>> {
-    let bucket = context.bucket()?;
-    backend.delete_config(bucket, Ownership::KIND).await?;
+    backend.delete_config(context, Ownership::KIND).await?;
     Ok(S3Response::new(DeleteBucketOwnershipControlsOutput {}))
 }

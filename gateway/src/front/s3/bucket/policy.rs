@@ -99,7 +99,7 @@ pub(crate) async fn put(
         ));
     }
     let kind = BucketPolicy::KIND;
-    backend.put_config(bucket, kind, body.clone()).await?;
+    backend.put_config(context, kind, body.clone()).await?;
     Ok(S3Response::new(PutBucketPolicyOutput {}))
 }
 
@@ -108,8 +108,7 @@ pub(crate) async fn delete(
     context: &RequestContext,
     _input: DeleteBucketPolicyInput,
 ) -> S3Result<S3Response<DeleteBucketPolicyOutput>> {
-    let bucket = context.bucket()?;
-    backend.delete_config(bucket, BucketPolicy::KIND).await?;
+    backend.delete_config(context, BucketPolicy::KIND).await?;
     Ok(S3Response::new(DeleteBucketPolicyOutput {}))
 }
 

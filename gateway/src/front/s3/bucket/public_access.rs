@@ -97,10 +97,10 @@ pub(crate) async fn put(
     context: &RequestContext,
     _input: PutPublicAccessBlockInput,
 ) -> S3Result<S3Response<PutPublicAccessBlockOutput>> {
-    let (bucket, body) = (context.bucket()?, context.extras.body.clone());
+    let body = context.extras.body.clone();
     PublicAccessBlock::of_xml(&body)?;
     let kind = PublicAccessBlock::KIND;
-    backend.put_config(bucket, kind, body).await?;
+    backend.put_config(context, kind, body).await?;
     Ok(S3Response::new(PutPublicAccessBlockOutput {}))
 }
 
@@ -109,7 +109,7 @@ pub(crate) async fn delete(
     context: &RequestContext,
     _input: DeletePublicAccessBlockInput,
 ) -> S3Result<S3Response<DeletePublicAccessBlockOutput>> {
-    let (bucket, kind) = (context.bucket()?, PublicAccessBlock::KIND);
-    backend.delete_config(bucket, kind).await?;
+    let kind = PublicAccessBlock::KIND;
+    backend.delete_config(context, kind).await?;
     Ok(S3Response::new(DeletePublicAccessBlockOutput {}))
 }

@@ -35,8 +35,8 @@ pub(crate) async fn put(
     _input: PutBucketEncryptionInput,
 ) -> S3Result<S3Response<PutBucketEncryptionOutput>> {
     let xml = DefaultEncryption::from_xml(&context.extras.body)?.to_xml();
-    let (bucket, kind) = (context.bucket()?, DefaultEncryption::KIND);
-    backend.put_config(bucket, kind, xml).await?;
+    let kind = DefaultEncryption::KIND;
+    backend.put_config(context, kind, xml).await?;
     Ok(S3Response::new(PutBucketEncryptionOutput::default()))
 }
 
@@ -45,7 +45,7 @@ pub(crate) async fn delete(
     context: &RequestContext,
     _input: DeleteBucketEncryptionInput,
 ) -> S3Result<S3Response<DeleteBucketEncryptionOutput>> {
-    let (bucket, kind) = (context.bucket()?, DefaultEncryption::KIND);
-    backend.delete_config(bucket, kind).await?;
+    let kind = DefaultEncryption::KIND;
+    backend.delete_config(context, kind).await?;
     Ok(S3Response::new(DeleteBucketEncryptionOutput::default()))
 }
