@@ -27,7 +27,7 @@ const ALLOCATOR: &str = "glibc.malloc.tcache_count=4096:glibc.malloc.mmap_thresh
 
 /// The injected bugs, each with the items that a seed needs to reach it, and words of the failure
 /// that shows it.
-const BUGS: [(Bug, &[Item], &str); 22] = [
+const BUGS: [(Bug, &[Item], &str); 23] = [
     (
         Bug::AppendBeforeSync,
         &[Item::HungDrive],
@@ -102,6 +102,11 @@ const BUGS: [(Bug, &[Item], &str); 22] = [
         "unsettled import",
     ),
     (Bug::AbandonedWriteSent, &[Item::Pause], "abandoned"),
+    (
+        Bug::AcknowledgedBeforeInForce,
+        &[Item::Pause],
+        "acknowledged policy",
+    ),
 ];
 
 /// The bug with this name.

@@ -49,6 +49,8 @@ pub enum Bug {
     UnsettledCutOver,
     /// A gateway sends the command of a client that has left.
     AbandonedWriteSent,
+    /// A change of documents is acknowledged while a gateway still judges by the former ones.
+    AcknowledgedBeforeInForce,
 }
 
 #[cfg(any(test, feature = "test-util"))]

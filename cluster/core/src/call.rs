@@ -35,7 +35,7 @@ use crate::api::record::{Blob, ObjectRecord, UploadRecord, VersionId};
 use crate::api::restore::{ExportPart, ExportQuery, FoundQuery, FoundShard};
 use crate::api::roles::{MetaHeartbeat, RoleReport};
 use crate::api::root::{LedgerQuery, LedgerRow, RootEnvelope, RootOutcome};
-use crate::api::watch::{RootUpdate, WatchQuery};
+use crate::api::watch::{LeaseHolder, RootUpdate, VIEW_LEASE_WAIT, WatchQuery};
 
 pub use work::{WorkAnswer, WorkCall};
 
@@ -299,6 +299,10 @@ pub enum Call {
     Clock,
     /// Reads the time by which data may be erased.
     AgreedTime,
+    /// Like [`Call::Watch`], for a gateway that judges requests by the response.
+    Lease(WatchQuery, LeaseHolder),
+    /// Waits until no gateway judges requests by a root state older than the present one.
+    InForce,
 }
 
 /// The response to a [`Call`].
@@ -330,7 +334,7 @@ pub enum Answer {
     IsEmpty(bool),
     /// The response to [`Call::Garbage`].
     Garbage(Vec<GarbageEntry>),
-    /// The response to [`Call::Watch`].
+    /// The response to [`Call::Watch`] and [`Call::Lease`].
     News(RootUpdate),
     /// The response to [`Call::Volumes`] and [`Call::AllVolumes`].
     Volumes(Vec<Volume>),
@@ -394,6 +398,8 @@ pub enum Answer {
     Clock(ClockReading),
     /// The response to [`Call::AgreedTime`], in milliseconds of Unix time.
     AgreedTime(u64),
+    /// The response to [`Call::InForce`].
+    InForce,
 }
 
 impl Answer {
@@ -437,6 +443,8 @@ impl Call {
             Self::Groups | Self::Clock => None,
             Self::Root(_)
             | Self::Watch(_)
+            | Self::Lease(..)
+            | Self::InForce
             | Self::Volumes(_)
             | Self::AllVolumes { .. }
             | Self::Ledger { .. }
@@ -483,6 +491,7 @@ impl Call {
             | Self::LoadedEntries
             | Self::DeadVolumes { .. } => Level::THIRD,
             Self::Clock | Self::AgreedTime => Level::FOURTH,
+            Self::Lease(..) | Self::InForce => Level::FIFTH,
             _ => Level::FIRST,
         }
     }
@@ -490,7 +499,8 @@ impl Call {
     /// How long the server may long-poll before responding.
     pub const fn wait(&self) -> Duration {
         match self {
-            Self::Watch(query) => query.wait,
+            Self::Watch(query) | Self::Lease(query, _) => query.wait,
+            Self::InForce => VIEW_LEASE_WAIT,
             _ => Duration::ZERO,
         }
     }
@@ -509,7 +519,8 @@ impl Call {
             Self::Parts { .. } | Self::StoredParts { .. } => "parts",
             Self::IsEmpty { .. } => "is_empty",
             Self::Garbage(_) => "garbage",
-            Self::Watch(_) => "watch",
+            Self::Watch(_) | Self::Lease(..) => "watch",
+            Self::InForce => "in_force",
             Self::Volumes(_) => "volumes",
             Self::AllVolumes { .. } => "all_volumes",
             Self::Ledger { .. } => "ledger",

@@ -12,6 +12,7 @@ mod copies;
 mod imports;
 mod jobs;
 mod journal;
+mod leases;
 mod level2;
 mod pools;
 mod reads;

@@ -143,6 +143,7 @@ impl MetadataService {
         let request = RequestId::new(self.0.env.random.next_u128());
         let deadline = GroupTime(DEADLINE_MS);
         loop {
+            self.lead_if_unborn().await;
             let envelope = RootEnvelope {
                 request,
                 deadline,

@@ -13,6 +13,7 @@ mod device;
 mod exports;
 mod garbage;
 pub mod grpc;
+mod leases;
 mod memo;
 mod reclaim;
 mod replicas;
@@ -226,6 +227,8 @@ impl MetadataService {
                 self.propose_root(envelope).await.map(Answer::Root)
             }
             Call::Watch(query) => self.watch(query).await.map(Answer::News),
+            Call::Lease(query, holder) => self.lease(query, *holder).await.map(Answer::News),
+            Call::InForce => self.await_in_force().await.map(|()| Answer::InForce),
             Call::Heartbeat(beat) => self.heartbeat(beat, newest).map(Answer::Heartbeat),
             Call::GatewayBeat(beat) => self.gateway_beat(beat, newest).map(Answer::GatewayBeat),
             Call::Reads(report) => self.hear_reads(report, newest).map(Answer::GatewayBeat),

@@ -7,6 +7,7 @@ mod deposed;
 mod device;
 mod failover;
 mod harness;
+mod in_force;
 mod levels;
 mod reads;
 mod recovery;

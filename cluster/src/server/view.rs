@@ -7,6 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use enfilade_core::reports::leases::ViewLeases;
 use enfilade_placement::PartitionId;
 use parking_lot::Mutex;
 
@@ -35,6 +36,7 @@ pub(super) struct Views {
     /// The latest view received from other replicas.
     heard: Mutex<Option<Arc<RootView>>>,
     pub(super) classes: ClassState,
+    pub(super) leases: ViewLeases,
 }
 
 /// The views built from local rows.

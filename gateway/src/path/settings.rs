@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use enfilade_core::api::watch::VIEW_LEASE;
 use enfilade_placement::Profile;
 
 use crate::path::{SEALING_MEMORY, SHARED_CHUNKS, SLOW_UPLOAD_MEMORY};
@@ -155,6 +156,7 @@ pub struct ViewSettings {
     /// The delay before retrying a failed poll.
     pub retry: Duration,
     /// Requests are refused when the view has not been confirmed for this long (PROTOCOLS 6).
+    /// Changes are acknowledged on the assumption that it is at most [`VIEW_LEASE`].
     pub lease: Duration,
     /// The capacity of the cache for volumes outside the view; 64 Ki entries take about 16 MiB.
     pub volumes_max: usize,
@@ -165,7 +167,7 @@ impl Default for ViewSettings {
         Self {
             poll: Duration::from_secs(1),
             retry: Duration::from_millis(200),
-            lease: Duration::from_secs(5),
+            lease: VIEW_LEASE,
             volumes_max: 64 << 10,
         }
     }

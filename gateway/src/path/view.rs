@@ -3,7 +3,8 @@
 //! A worker long-polls the metadata service for changes. Each response confirms the view as of the
 //! time that its request was sent. A view not confirmed within the lease must not be used, because
 //! a bucket, policy or volume may have changed (PROTOCOLS 6). Requests then wait for the next
-//! confirmation, so an election only delays them.
+//! confirmation, so an election only delays them. Each request also names the revision that is in
+//! force here, which lets the root leader acknowledge a change before the lease has ended.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -16,10 +17,11 @@ use enfilade_core::api::document::Documents;
 use enfilade_core::api::error::MetadataError;
 use enfilade_core::api::level::Level;
 use enfilade_core::api::root::{Bucket, RootView};
+use enfilade_core::api::watch::LeaseHolder;
 use enfilade_core::client::documents::DocumentCache;
 use enfilade_core::env::Env;
 use enfilade_core::workers::Supervisor;
-use enfilade_placement::{BucketId, Epoch, Volume, VolumeId, VolumeState};
+use enfilade_placement::{BucketId, Epoch, GatewayId, Volume, VolumeId, VolumeState};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -41,6 +43,7 @@ pub struct View {
 }
 
 struct Shared {
+    id: GatewayId,
     settings: ViewSettings,
     env: Env,
     metadata: Arc<dyn MetadataClient>,
@@ -60,6 +63,7 @@ impl View {
     /// Must be called within a tokio runtime.
     pub fn start(settings: ViewSettings, env: Env, metadata: Arc<dyn MetadataClient>) -> Arc<Self> {
         let shared = Arc::new(Shared {
+            id: GatewayId::new(env.random.next_u128()),
             volumes: Mutex::new(VolumeCache::new(settings.volumes_max)),
             bucket_names: Mutex::default(),
             catalog: ArcSwapOption::empty(),
@@ -215,7 +219,11 @@ impl Shared {
     /// Requests a root state newer than `since`, and applies the response.
     async fn ask(&self, since: u64, wait: Duration) -> Result<(), MetadataError> {
         let asked = self.env.clock.now();
-        let heard = self.metadata.watch_shared(since, wait).await?;
+        let holder = LeaseHolder {
+            gateway: self.id,
+            in_force: self.root.borrow().revision,
+        };
+        let heard = self.metadata.lease_view(holder, since, wait).await?;
         let order = |root: &RootView| (root.incarnation, root.revision);
         // Every document change raises the revision. Documents are published first, so that no
         // request sees a bucket without its policy, or a confirmed view with a revoked key.

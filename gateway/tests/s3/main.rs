@@ -16,6 +16,7 @@ mod faults;
 mod forms;
 mod hang_ups;
 mod import;
+mod in_force;
 mod inline;
 mod jobs;
 mod lifecycle;

@@ -233,7 +233,7 @@ async fn authorizing_a_get_adds_no_metadata_call() {
         .header("x-amz-acl", "authenticated-read");
     root.send(put.body(vec![7; 4096])).await.expect(200);
     let serves_a_request = |call: &MetadataCall| match call {
-        MetadataCall::Watch(query) => query.since == 0,
+        MetadataCall::Watch(query) | MetadataCall::Lease(query, _) => query.since == 0,
         MetadataCall::GatewayBeat(_) | MetadataCall::Reads(_) | MetadataCall::Demand(_) => false,
         _ => true,
     };

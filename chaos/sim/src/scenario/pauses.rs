@@ -2,6 +2,7 @@
 
 use anyhow::{Context as _, Result, ensure};
 use futures::future::join;
+use serde_json::json;
 use tokio::time::sleep;
 
 use super::drills::SCRATCH;
@@ -13,6 +14,9 @@ use crate::world::network::{Pause, Stall};
 
 /// The keys of a PUT and of a DELETE that their clients give up.
 const KEYS: [&str; 2] = ["paused/put", "paused/delete"];
+
+/// The key that a policy forbids.
+const FORBIDDEN: &str = "paused/forbidden";
 
 fn to(method: &'static str, key: &str) -> Request {
     request(method, format_args!("{SCRATCH}/{key}"))
@@ -30,7 +34,41 @@ impl Scenario {
         let enclosures = self.enclosures.borrow().clone();
         let stall = |to| Stall::new(Host::GATEWAY, to);
         let stalls = Vec::from_iter(enclosures.into_iter().map(stall));
-        self.give_up(Host::GATEWAY, stalls).await
+        self.give_up(Host::GATEWAY, stalls).await?;
+        self.rest().await?;
+
+        self.deny_beside(self.pick(&GATEWAYS)).await
+    }
+
+    /// A policy is acknowledged while a gateway is paused. That gateway obeys it from the first
+    /// request that it reads afterwards (PROTOCOLS 6).
+    async fn deny_beside(&self, gateway: Host) -> Result<()> {
+        let other = self.gateway_besides(gateway);
+        let policy = |method| request(method, SCRATCH).query("policy", "");
+        let resource = format!("arn:aws:s3:::{SCRATCH}/{FORBIDDEN}");
+        let deny = json!({
+            "Version": "2012-10-17",
+            "Statement": [
+                {"Effect": "Deny", "Principal": "*", "Action": "s3:PutObject", "Resource": resource}
+            ],
+        });
+        self.say(format_args!("{gateway} is paused while a policy is set"));
+        let pause = Pause::new(gateway);
+        let set = policy("PUT").body(deny.to_string());
+        self.within(60, async || set.clone().expect(other).await)
+            .await?;
+        let resume = async {
+            sleep(SECOND / 4).await;
+            drop(pause);
+        };
+        let (put, ()) = join(to("PUT", FORBIDDEN).body("data").send(gateway), resume).await;
+        ensure!(
+            !put.is_ok_and(|response| response.status.is_success()),
+            "{gateway} ignored an acknowledged policy"
+        );
+        self.within(60, async || policy("DELETE").expect(other).await)
+            .await?;
+        Ok(())
     }
 
     /// Clients give up at a gateway, and write the same keys at another. Their first requests take

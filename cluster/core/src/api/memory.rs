@@ -28,6 +28,7 @@ use crate::env::Env;
 use crate::partition::{self, GARBAGE_GRACE_MS};
 use crate::read::{self, ReadSettings};
 use crate::reports::heartbeats::HeartbeatTable;
+use crate::reports::leases::ViewLeases;
 use crate::reports::pending::{self, PendingTable};
 use crate::reports::qos::QosTable;
 use crate::root;
@@ -42,6 +43,7 @@ pub struct MemoryGroups {
     rows: Mutex<MemoryRows>,
     beats: HeartbeatTable,
     qos: QosTable,
+    leases: ViewLeases,
     retention: Mutex<Retention>,
     revision: watch::Sender<u64>,
     told: Mutex<ChangeHistory>,
@@ -70,6 +72,7 @@ impl MemoryMetadata {
             rows: Mutex::default(),
             beats: HeartbeatTable::default(),
             qos: QosTable::default(),
+            leases: ViewLeases::default(),
             retention: Mutex::default(),
             revision: watch::Sender::new(0),
             told: Mutex::default(),
@@ -287,6 +290,15 @@ impl Transport for MemoryGroups {
                 .map(Answer::Outcome),
             Call::Root(envelope) => self.root(envelope).map(Answer::Root),
             Call::Watch(query) => self.watch(query).await,
+            Call::Lease(query, holder) => {
+                self.leases.renew(*holder, self.env.clock.now());
+                self.watch(query).await
+            }
+            Call::InForce => {
+                let revision = *self.revision.borrow();
+                self.leases.await_in_force(revision, &*self.env.clock).await;
+                Ok(Answer::InForce)
+            }
             Call::Heartbeat(beat) => {
                 self.beats.hear(beat.clone(), Duration::ZERO);
                 let Retention { spare, needs } = &*self.retention.lock();

@@ -79,6 +79,7 @@ use record::{Blob, ObjectRecord, UploadRecord, VersionId};
 use restore::{ExportPart, ExportQuery, FoundQuery, FoundShard};
 use roles::RoleReport;
 use root::{LedgerQuery, LedgerRow, RootCommand, RootOutcome, RootView};
+use watch::LeaseHolder;
 use work::{NoWork, WorkClient};
 
 /// The result of a metadata request.
@@ -236,7 +237,8 @@ pub trait MetadataClient: Send + Sync + 'static {
     /// it.
     async fn ack_garbage(&self, partition: PartitionId, acks: Vec<GarbageAck>) -> Result<()>;
 
-    /// Proposes a command to the root group.
+    /// Proposes a command to the root group. From level 5, a change of documents or of versioning
+    /// returns only when every gateway judges new requests by it (PROTOCOLS 6).
     async fn root(&self, request: RequestId, command: RootCommand) -> Result<RootOutcome>;
 
     /// Like [`MetadataClient::root`], but fails instead of sending or resending a command that is
@@ -257,6 +259,16 @@ pub trait MetadataClient: Send + Sync + 'static {
     async fn watch_shared(&self, since: u64, wait: Duration) -> Result<Arc<RootView>> {
         self.watch(since, wait).await.map(Arc::new)
     }
+
+    /// Like [`Self::watch_shared`], for a gateway that will judge requests by the view, until
+    /// [`watch::VIEW_LEASE`] after this call began. Changes are not acknowledged while it may be
+    /// doing so by an older one.
+    async fn lease_view(
+        &self,
+        holder: LeaseHolder,
+        since: u64,
+        wait: Duration,
+    ) -> Result<Arc<RootView>>;
 
     /// Returns volumes by id, in any state, including [placeholders for retired
     /// ones](Volume::retired). Ids that never existed are omitted.

@@ -7,7 +7,9 @@ use std::collections::BTreeMap;
 use std::mem::take;
 use std::time::Duration;
 
-use enfilade_placement::{Drive, DriveId, Enclosure, EnclosureId, PartitionId, Volume, VolumeId};
+use enfilade_placement::{
+    Drive, DriveId, Enclosure, EnclosureId, GatewayId, PartitionId, Volume, VolumeId,
+};
 use serde::{Deserialize, Serialize};
 
 use super::command::GroupTime;
@@ -23,6 +25,21 @@ pub struct WatchQuery {
     pub wait: Duration,
     /// The caller's cached revision, which a delta may be based on; 0 if none.
     pub have: u64,
+}
+
+/// A gateway judges requests by a view for this long after it has asked for it (PROTOCOLS 6).
+pub const VIEW_LEASE: Duration = Duration::from_secs(5);
+
+/// How long others wait for that lease to end. The margin covers clocks that run 1 % apart.
+pub const VIEW_LEASE_WAIT: Duration = Duration::from_millis(5050);
+
+/// A gateway that renews the lease of its view.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LeaseHolder {
+    /// A random id that lasts as long as the view.
+    pub gateway: GatewayId,
+    /// It judges all further requests by this revision and its documents, or by later ones.
+    pub in_force: u64,
 }
 
 /// The response to a [`WatchQuery`].

@@ -34,6 +34,7 @@ use crate::api::record::{Blob, ObjectRecord, UploadRecord, VersionId};
 use crate::api::restore::{ExportPart, ExportQuery, FoundQuery, FoundShard};
 use crate::api::roles::{MetaHeartbeat, RoleReport};
 use crate::api::root::{LedgerQuery, LedgerRow, RootCommand, RootOutcome, RootView};
+use crate::api::watch::LeaseHolder;
 use crate::api::work::WorkClient;
 use crate::api::{IsAbandoned, MetadataClient, Result, upload_from_parts};
 use crate::call::{Answer, Call};
@@ -393,13 +394,22 @@ impl<T: Transport> MetadataClient for Client<T> {
     }
 
     async fn watch(&self, since: u64, wait: Duration) -> Result<RootView> {
-        let (view, time) = self.long_poll(since, wait).await?;
+        let (view, time) = self.long_poll(since, wait, None).await?;
         let view = Arc::unwrap_or_clone(view);
         Ok(RootView { time, ..view })
     }
 
     async fn watch_shared(&self, since: u64, wait: Duration) -> Result<Arc<RootView>> {
-        Ok(self.long_poll(since, wait).await?.0)
+        Ok(self.long_poll(since, wait, None).await?.0)
+    }
+
+    async fn lease_view(
+        &self,
+        holder: LeaseHolder,
+        since: u64,
+        wait: Duration,
+    ) -> Result<Arc<RootView>> {
+        Ok(self.long_poll(since, wait, Some(holder)).await?.0)
     }
 
     async fn volumes(&self, ids: &[VolumeId]) -> Result<Vec<Volume>> {

@@ -4,8 +4,11 @@ use enfilade_placement::{PartitionId, RequestId};
 
 use super::retry::{Client, RetryState, Transport, unexpected};
 use crate::api::error::MetadataError;
+use crate::api::level::Level;
 use crate::api::root::{RootCommand, RootEnvelope, RootOutcome};
+use crate::api::watch::VIEW_LEASE_WAIT;
 use crate::api::{IsAbandoned, Result};
+use crate::bugs::Bug;
 use crate::call::{Answer, Call};
 
 impl<T: Transport> Client<T> {
@@ -22,7 +25,11 @@ impl<T: Transport> Client<T> {
             RootCommand::IfBucket { command, .. } => command,
             command => command,
         };
-        match guarded {
+        let affects_requests = matches!(
+            guarded,
+            RootCommand::EditDocuments { .. } | RootCommand::SetVersioning { .. }
+        );
+        let outcome = match guarded {
             RootCommand::BeginDeleteBucket { .. } => {
                 self.delete_bucket(request, command, effort).await
             }
@@ -33,6 +40,29 @@ impl<T: Transport> Client<T> {
                 self.create_bucket(request, command, effort).await
             }
             _ => self.propose_root(request, command, effort).await,
+        }?;
+        if affects_requests && outcome.is_ok() && !Bug::AcknowledgedBeforeInForce.is_on() {
+            self.await_in_force().await;
+        }
+        Ok(outcome)
+    }
+
+    /// Waits until no gateway judges requests by a root state from before this call (PROTOCOLS 6).
+    ///
+    /// One lease later that holds by itself, so this cannot fail. The root leader only shortens the
+    /// wait, once every gateway has confirmed the change.
+    async fn await_in_force(&self) {
+        let confirmed = async {
+            let effort = &mut self.effort();
+            if self.level(Level::FIFTH, effort).await? >= Level::FIFTH {
+                self.perform(&Call::InForce, effort).await?;
+            }
+            Result::Ok(())
+        };
+        tokio::select! {
+            biased;
+            Ok(()) = confirmed => {}
+            () = self.env.clock.sleep(VIEW_LEASE_WAIT) => {}
         }
     }
 

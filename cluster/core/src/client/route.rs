@@ -11,8 +11,9 @@ use crate::api::Result;
 use crate::api::command::GroupTime;
 use crate::api::error::MetadataError;
 use crate::api::key::RowPrefix;
+use crate::api::level::Level;
 use crate::api::root::RootView;
-use crate::api::watch::{RootUpdate, WatchQuery};
+use crate::api::watch::{LeaseHolder, RootUpdate, WatchQuery};
 use crate::call::{Answer, Call};
 use crate::partition::DEADLINE_MS;
 
@@ -36,20 +37,28 @@ impl<T: Transport> Client<T> {
 
     /// Fetches the current root view.
     pub(super) async fn refresh(&self, effort: &mut RetryState) -> Result<Arc<RoutedView>> {
-        Ok(self.follow((0, Duration::ZERO), effort).await?.0)
+        Ok(self.follow(0, Duration::ZERO, None, effort).await?.0)
     }
 
-    /// As [`crate::api::MetadataClient::watch_shared`]. Also returns the group's time.
+    /// As [`crate::api::MetadataClient::watch_shared`], or with a `holder` as
+    /// [`crate::api::MetadataClient::lease_view`]. Also returns the group's time.
     pub(super) async fn long_poll(
         &self,
         since: u64,
         wait: Duration,
+        holder: Option<LeaseHolder>,
     ) -> Result<(Arc<RootView>, GroupTime)> {
+        let tracks_leases = |view: &RootView| Level::new(view.level) >= Level::FIFTH;
         let end = self.env.clock.now().saturating_add(wait);
         loop {
             let left = end.saturating_sub(self.env.clock.now());
             let wait = left.min(WATCH_WAIT_MAX);
-            let (view, time) = self.follow((since, wait), &mut self.effort()).await?;
+            let named = holder.filter(|_| self.known_view().is_some_and(|it| tracks_leases(&it)));
+            let (view, time) = self.follow(since, wait, named, &mut self.effort()).await?;
+            if named != holder && tracks_leases(&view) {
+                // The leader has not recorded this lease, so the response must not begin one.
+                continue;
+            }
             if view.revision > since || self.env.clock.now() >= end {
                 return Ok((Arc::clone(&view.root), time.max(view.time)));
             }
@@ -60,14 +69,17 @@ impl<T: Transport> Client<T> {
     /// delta is transferred. The view is at least as new as the response, whose time is returned.
     async fn follow(
         &self,
-        (since, mut wait): (u64, Duration),
+        since: u64,
+        mut wait: Duration,
+        holder: Option<LeaseHolder>,
         effort: &mut RetryState,
     ) -> Result<(Arc<RoutedView>, GroupTime)> {
         // The lowest revision that a response has confirmed.
         let mut needed = u64::MAX;
         loop {
             let have = self.known_view().map_or(0, |view| view.revision);
-            let call = Call::Watch(WatchQuery { since, wait, have });
+            let query = WatchQuery { since, wait, have };
+            let call = holder.map_or(Call::Watch(query), |holder| Call::Lease(query, holder));
             let Answer::News(update) = self.perform(&call, effort).await? else {
                 return Err(unexpected(&call));
             };
