@@ -27,7 +27,7 @@ const ALLOCATOR: &str = "glibc.malloc.tcache_count=4096:glibc.malloc.mmap_thresh
 
 /// The injected bugs, each with the items that a seed needs to reach it, and words of the failure
 /// that shows it.
-const BUGS: [(Bug, &[Item], &str); 23] = [
+const BUGS: [(Bug, &[Item], &str); 29] = [
     (
         Bug::AppendBeforeSync,
         &[Item::HungDrive],
@@ -106,6 +106,32 @@ const BUGS: [(Bug, &[Item], &str); 23] = [
         Bug::AcknowledgedBeforeInForce,
         &[Item::Pause],
         "acknowledged policy",
+    ),
+    (
+        Bug::ReadWithoutQuorum,
+        &[Item::DeposedLeader],
+        "deposed leader",
+    ),
+    (
+        Bug::SplitForgetsResults,
+        &[Item::SplitInDoubt],
+        "applied again",
+    ),
+    (Bug::RepackDropsNeighbour, &[Item::Repack], "a repack lost"),
+    (
+        Bug::MergeIntoStandard,
+        &[Item::MergeClass],
+        "a merge stored",
+    ),
+    (
+        Bug::CompactionDropsAppends,
+        &[Item::BusyCompaction],
+        "during compaction",
+    ),
+    (
+        Bug::RetentionEndIsNow,
+        &[Item::RetainedExpiry],
+        "retained version",
     ),
 ];
 

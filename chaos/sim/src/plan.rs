@@ -75,6 +75,8 @@ items! {
     UndoSync 10 [],
     Recover 6 [TierMoves],
     Claim 6 [Recover],
+    MergeClass 20 [Classes],
+    RetainedExpiry 30 [],
     // Faults.
     PowerCut 45 [],
     Restart 30 [],
@@ -100,7 +102,10 @@ items! {
     ClockJump 25 [],
     WrongClock 35 [],
     SlowClient 20 [],
-    Pause 40 [],
+    Pause 30 [],
+    DeposedLeader 25 [],
+    SplitInDoubt 25 [],
+    BusyCompaction 20 [],
     TierFails 12 [TierMoves],
     TierThrottles 12 [TierMoves],
     TierLies 12 [TierMoves],
@@ -195,8 +200,10 @@ impl Plan {
         if items.contains(&Item::RaiseLevel) || !items.contains(&Item::Users) {
             items.remove(&Item::KeyLimits);
         }
-        // A rollback and a conversion need room for their copies.
+        // These need room for their copies.
         if items.contains(&Item::SmallDrives) {
+            items.remove(&Item::MergeClass);
+            items.remove(&Item::BusyCompaction);
             items.remove(&Item::UndoSync);
             items.remove(&Item::Widen);
         }

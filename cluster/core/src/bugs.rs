@@ -51,6 +51,18 @@ pub enum Bug {
     AbandonedWriteSent,
     /// A change of documents is acknowledged while a gateway still judges by the former ones.
     AcknowledgedBeforeInForce,
+    /// A replica that believes it leads serves reads without a lease or a quorum.
+    ReadWithoutQuorum,
+    /// A split does not copy the stored results of requests.
+    SplitForgetsResults,
+    /// Repacking also drops the member that follows a deleted one.
+    RepackDropsNeighbour,
+    /// A merge rewrites every class into the volumes of `STANDARD`.
+    MergeIntoStandard,
+    /// Compaction drops the appends that arrive while it copies.
+    CompactionDropsAppends,
+    /// Lifecycle takes the end of a retention for the present time, and the leader believes it.
+    RetentionEndIsNow,
 }
 
 #[cfg(any(test, feature = "test-util"))]

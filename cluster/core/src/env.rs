@@ -149,6 +149,15 @@ pub fn courtesy(period: Duration) -> Duration {
     period
 }
 
+/// Whether a simulation has every log compacted, from the newest and whatever that gains.
+#[inline]
+pub fn compacts_eagerly() -> bool {
+    cfg_select! {
+        any(test, feature = "test-util") => crate::testing::simulation::COMPACTS_EAGERLY.get(),
+        _ => false,
+    }
+}
+
 /// Whether a simulation makes a request fail as if all its retries had: every third, for a time.
 #[inline]
 pub(crate) fn gives_up() -> bool {

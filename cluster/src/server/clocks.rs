@@ -211,6 +211,7 @@ impl MetadataService {
     ) -> Result<Cow<'a, PartitionEnvelope>> {
         let mut envelope = Cow::Borrowed(envelope);
         if matches!(&envelope.command, PartitionCommand::Key { op, .. } if may_end_retention(op))
+            && !Bug::RetentionEndIsNow.is_on()
             && let PartitionCommand::Key { op, .. } = &mut envelope.to_mut().command
         {
             limit_time(op, self.agreed_ms()?);

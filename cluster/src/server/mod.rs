@@ -34,6 +34,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use enfilade_core::bugs::Bug;
 use enfilade_placement::{ClusterId, EnclosureId, Epoch, Incarnation, PartitionId, RequestId};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -380,7 +381,8 @@ impl MetadataService {
     /// Serves a linearizable read. Scans run on the blocking thread pool.
     async fn question(&self, call: &Call) -> Result<Answer> {
         let group = self.group(call.group().unwrap_or(PartitionId::ROOT))?;
-        if !group.is_current() {
+        let is_current = group.is_current() || (Bug::ReadWithoutQuorum.is_on() && group.leads());
+        if !is_current {
             Box::pin(group.linearize()).await?;
         }
         let grace = self.garbage_grace().as_millis();

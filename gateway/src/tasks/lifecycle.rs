@@ -12,6 +12,7 @@ use enfilade_core::api::query::{ListedUpload, PAGE_MAX, UploadsQuery};
 use enfilade_core::api::record::ObjectRecord;
 use enfilade_core::api::root::Bucket;
 use enfilade_core::api::work::ScannedVersion;
+use enfilade_core::bugs::Bug;
 use enfilade_placement::{BucketId, Stamp};
 use parking_lot::Mutex;
 
@@ -170,7 +171,12 @@ impl Pass<'_> {
         version: &ScannedVersion,
         position: Position,
     ) -> Result<bool, JobError> {
-        let (task, record, at_ms) = (self.task, &version.record, self.now_ms());
+        let task = self.task;
+        let record = &version.record;
+        let at_ms = match record.attributes.lock.retain_until {
+            Some((end_ms, _)) if Bug::RetentionEndIsNow.is_on() => end_ms,
+            _ => self.now_ms(),
+        };
         if nas::is_attached(&task.store().view.documents(), bucket.id) {
             task.skip("in the bucket of a NAS volume, so not expired");
             return Ok(true);

@@ -22,6 +22,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 
 use enfilade_core::bugs::Bug;
+use enfilade_core::env;
 use enfilade_placement::BlobId;
 
 use self::copy::Successor;
@@ -398,6 +399,9 @@ impl Engine {
         let device = self.blocking(Self::device_space).await?;
         let shards = self.shards().into_iter();
         let shards = shards.filter(|shard| !leave(shard.key));
+        if env::compacts_eagerly() {
+            return Ok(shards.map(|shard| shard.key).max());
+        }
         let settings = &self.host.settings;
         let limits = (settings.compact_waste_percent, settings.full_percent);
         let space = (self.measure(device), device.available);

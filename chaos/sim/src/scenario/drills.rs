@@ -52,6 +52,21 @@ impl Scenario {
         if has(Item::MoveReplica) && has(Item::OneWayPartition) {
             self.beside_clients(self.elect_the_uninformed()).await?;
         }
+        if has(Item::DeposedLeader) {
+            self.beside_clients(self.read_at_deposed_leader()).await?;
+        }
+        if has(Item::SplitInDoubt) {
+            self.beside_clients(self.split_in_doubt()).await?;
+        }
+        if has(Item::MergeClass) {
+            self.beside_clients(self.merge_class()).await?;
+        }
+        if has(Item::BusyCompaction) {
+            self.beside_clients(self.write_during_compaction()).await?;
+        }
+        if has(Item::RetainedExpiry) {
+            self.beside_clients(self.expire_retained_version()).await?;
+        }
         Ok(())
     }
 

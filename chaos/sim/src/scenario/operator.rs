@@ -107,7 +107,7 @@ async fn splittable(admin: Admin) -> Result<Vec<Value>> {
     Ok(groups)
 }
 
-async fn split_among(admin: Admin, groups: &[Value], at: String) -> Result<String> {
+pub(super) async fn split_among(admin: Admin, groups: &[Value], at: String) -> Result<String> {
     let mut result = Ok(Value::Null);
     for group in groups.iter().filter(|group| group["id"] != 0) {
         result = admin

@@ -51,9 +51,10 @@ impl Scenario {
         ADMIN.post("tiers", settings).await?;
         let mut objects = vec![
             ("deleted", 3000),
-            ("empty", 0),
+            // The next member of the pack has bytes, so reading it needs the tier.
             ("kept", 70_000),
             ("own", 300_000),
+            ("void", 0),
         ];
         let put = |(key, len): &(&str, usize)| {
             request("PUT", path(key))
@@ -70,6 +71,11 @@ impl Scenario {
         if self.plan.has(Item::Repack) {
             self.repack(&tier).await?;
             objects.remove(0);
+            for (key, _) in &objects {
+                let is_recoverable = tier.holds(format!("vault/{key}").as_bytes());
+                ensure!(is_recoverable, "a repack lost the manifest of {key}");
+            }
+            ensure!(tier.holds(b"<body of kept>"), "a repack lost a live member");
         }
         if self.plan.has(Item::Archive) {
             self.restore_archive(&tier).await?;

@@ -27,6 +27,9 @@ use rand::RngExt;
 /// The longest time that a sync takes.
 const SYNC_MAX: Duration = Duration::from_millis(8);
 
+/// The time that an eager compaction takes to create its new log, in which appends arrive.
+const SLOW_COMPACTION: Duration = Duration::from_secs(1);
+
 /// The unit in which a drive allocates space.
 const BLOCK: usize = 4096;
 
@@ -252,6 +255,9 @@ impl Drive for SimDrive {
     }
 
     fn open(&self, name: &str, how: Open) -> Result<Arc<dyn DriveFile>> {
+        if env::compacts_eagerly() && name.ends_with(".new") && may_block() {
+            env::block_on(tokio::time::sleep(SLOW_COMPACTION));
+        }
         self.state.check()?;
         Ok(Arc::new(File(
             self.memory.open(name, how)?,

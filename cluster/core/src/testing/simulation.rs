@@ -20,6 +20,8 @@ thread_local! {
     pub static PAGE_LEN: Cell<Option<u8>> = const { Cell::new(None) };
     /// Whether [`crate::env::courtesy`] cuts periods to nothing.
     pub static IS_HASTY: Cell<bool> = const { Cell::new(false) };
+    /// The value of [`crate::env::compacts_eagerly`].
+    pub static COMPACTS_EAGERLY: Cell<bool> = const { Cell::new(false) };
     /// Counts the calls of [`crate::env::gives_up`] while some are to fail.
     pub static ATTEMPTS: Cell<Option<u32>> = const { Cell::new(None) };
 }

@@ -11,6 +11,7 @@ use enfilade_core::api::extension::{Amendment, Extension, NewContent, StoredClas
 use enfilade_core::api::query::BlobAt;
 use enfilade_core::api::record::{Blob, ObjectRecord, Place, VersionKind};
 use enfilade_core::api::root::Bucket;
+use enfilade_core::bugs::Bug;
 use enfilade_placement::{VolumeId, VolumeKind};
 
 use super::redundancy::blobs_of;
@@ -91,12 +92,16 @@ async fn rewrite(
     selection: Selection<'_>,
 ) -> Result<bool, JobError> {
     let class = class_of(&record);
+    let kind = match Bug::MergeIntoStandard.is_on() {
+        true => kind_of_class(task, &StoredClass::standard())?,
+        false => kind_of_class(task, &class)?,
+    };
     let transition = Transition {
         task,
         version: Version::new(task, bucket, key, record.stamp),
         from: class.clone(),
         to: &class,
-        kind: kind_of_class(task, &class)?,
+        kind,
         selection,
     };
     Box::pin(transition.run(record)).await

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use enfilade_core::api::residency::RemoteId;
+use enfilade_core::bugs::Bug;
 use enfilade_remote::{Access, RemoteError, TierStore};
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt as _, TryStreamExt as _};
@@ -282,6 +283,10 @@ async fn download(
             continue;
         };
         table.slots.retain(|slot, _| !pack.deleted.contains(slot));
+        if Bug::RepackDropsNeighbour.is_on() {
+            let follows_deleted = |slot: &u8| pack.deleted.contains(&slot.wrapping_sub(1));
+            table.slots.retain(|slot, _| !follows_deleted(slot));
+        }
         let members = table.members(&bytes);
         let is_intact = (members.iter().flatten()).all(|(_, (bytes, crc))| crc64(&[bytes]) == *crc);
         let whole = Some(crc64(&[&bytes]));

@@ -256,6 +256,7 @@ impl Compaction {
         self.next.raise(found.record.epoch);
         let engine = Arc::clone(&self.engine);
         match &found.record.body {
+            Body::Append { .. } if Bug::CompactionDropsAppends.is_on() => Ok(()),
             Body::Append {
                 blob,
                 first_stripe,

@@ -10,6 +10,7 @@ use enfilade_placement::{BucketId, IntentId, PartitionId};
 
 use crate::api::command::KeyReply;
 use crate::api::key::RowPrefix;
+use crate::bugs::Bug;
 use crate::env;
 use crate::partition::keys::{Kind, Side};
 use crate::partition::state::{
@@ -71,7 +72,9 @@ pub(in crate::partition) fn copy(
                 Kind::Remains => typed::decode::<RetainedVersion>(Table::Side, &key, &value)?.until,
                 _ => typed::decode::<CondemnedBlob>(Table::Side, &key, &value)?.until,
             };
-            child_copy(txn, division.child, until, &key, value);
+            if !(Bug::SplitForgetsResults.is_on() && matches!(kind, Kind::Result)) {
+                child_copy(txn, division.child, until, &key, value);
+            }
             division.copied = key;
             left -= 1;
         }
