@@ -80,7 +80,6 @@ pub(crate) async fn delete(
     context: &RequestContext,
     _input: DeleteBucketReplicationInput,
 ) -> S3Result<S3Response<DeleteBucketReplicationOutput>> {
-    let bucket = context.bucket()?;
     if backend.is_level_2() {
         backend.delete_config(context, Rules::KIND).await?;
     }
