@@ -15,7 +15,7 @@ use super::drills::SCRATCH;
 use super::model::{EXPIRING, KEPT, LOCKED, PLAIN, REPLICA, SOURCE, VERSIONED};
 use super::{ADMIN, GATEWAYS, Scenario, TIERS};
 use crate::client::{Admin, OTHER_USER, PASSWORD, USER, request};
-use crate::plan::{Item, Plan};
+use crate::plan::{Item, Plan, draw};
 use crate::world::process::Hardware;
 use crate::world::{Host, META_PORT, S3_PORT, trace};
 
@@ -127,7 +127,11 @@ impl Scenario {
 
     pub(super) async fn set_up(&self) -> Result<()> {
         if self.plan.has(Item::RaiseLevel) {
-            NEWEST_LEVEL.set(Level::SECOND);
+            // Level 4 is that of the last release, from which users upgrade.
+            NEWEST_LEVEL.set(match draw(self.plan.seed, "former level") < 50 {
+                true => Level::SECOND,
+                false => Level::FOURTH,
+            });
         }
         if self.plan.has(Item::ShortPages) {
             PAGE_LEN.set(Some(self.pick(&[2, 3, 5])));
