@@ -16,7 +16,7 @@ mod tests;
 mod tier;
 mod transport;
 pub mod webhook;
-mod xml;
+pub mod xml;
 
 pub use self::credentials::Credentials;
 pub use self::endpoint::{Endpoint, Location};

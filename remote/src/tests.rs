@@ -277,8 +277,11 @@ async fn versions_and_markers_are_merged_and_keys_are_decoded() {
         (ids, &*page.entries[0].key),
         (vec!["4", "3", "2", "1"], "a +//&")
     );
-    let (key, version) = ("a".to_owned(), Some("1".to_owned()));
-    assert_eq!(page.next, Some(Cursor { key, version }));
+    let markers = Cursor::Markers {
+        key: "p/a".to_owned(),
+        version: Some("1".to_owned()),
+    };
+    assert_eq!(page.next, Some(markers));
     let repeated = bucket.list_versions(page.next.as_ref()).await;
     assert!(repeated.is_err(), "the listing does not advance");
 }

@@ -1,12 +1,28 @@
-//! Parses the XML responses of a remote into a tree.
+//! Parses the XML of S3, whose keys may hold characters that XML 1.0 forbids.
 
-use quick_xml::escape::unescape;
+use quick_xml::escape::resolve_xml_entity;
 use quick_xml::events::Event;
 
 /// S3 responses nest four levels deep.
 const DEPTH_MAX: usize = 16;
 /// A page of 1,000 versions has about 15,000 elements.
 const ELEMENTS_MAX: usize = 200_000;
+
+/// The character that a reference such as `amp` or `#x1` stands for. Unlike quick-xml, it accepts
+/// NUL, U+FFFE and U+FFFF.
+pub fn character(reference: &str) -> Option<char> {
+    let Some(number) = reference.strip_prefix('#') else {
+        return resolve_xml_entity(reference)?.chars().next();
+    };
+    let (digits, radix) = match number.strip_prefix('x') {
+        Some(digits) => (digits, 16),
+        None => (number, 10),
+    };
+    if digits.starts_with('+') {
+        return None;
+    }
+    char::from_u32(u32::from_str_radix(digits, radix).ok()?)
+}
 
 /// An element, without its namespace and attributes. Its text keeps all white space.
 #[derive(Debug, Default)]
@@ -47,11 +63,7 @@ impl Element {
                 }
                 Event::Text(text) => text.into_inner(),
                 Event::CData(text) => text.into_inner(),
-                Event::GeneralRef(name) => {
-                    let reference = format!("&{};", &*name);
-                    let text = unescape(&reference).map_err(|_| MALFORMED)?;
-                    text.into_owned().into()
-                }
+                Event::GeneralRef(name) => String::from(character(&name).ok_or(MALFORMED)?).into(),
                 Event::Eof => return Err(MALFORMED),
                 _ => continue,
             };
@@ -78,6 +90,20 @@ impl Element {
         match self.get("Message").and_then(|text| text.lines().next()) {
             Some(message) => format!("{code} ({})", message.trim_end_matches('.')),
             None => code.to_owned(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_reference_may_name_any_character() {
+        let root = Element::parse(b"<K>&#x0;&#1;&#xFFFE;&#xffff;&#x1F600;&amp;</K>").unwrap();
+        assert_eq!(root.text, "\0\u{1}\u{fffe}\u{ffff}\u{1F600}&");
+        for reference in ["", "#", "#x", "#+1", "#x-1", "#xD800", "#x110000", "nbsp"] {
+            assert_eq!(character(reference), None, "{reference}");
         }
     }
 }

@@ -293,9 +293,9 @@ impl Cluster {
         let mut entries = Vec::new();
         let mut after = None;
         loop {
-            let page = self.bucket.list(key, after.as_ref())?;
-            entries.extend(page.entries.into_iter().filter(|entry| entry.key == key));
-            after = page.next.filter(|next| next.key == key);
+            let page = self.bucket.list(key, after.as_ref())?.only(key);
+            entries.extend(page.entries);
+            after = page.next;
             if after.is_none() {
                 return Ok(entries);
             }

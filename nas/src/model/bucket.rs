@@ -251,12 +251,15 @@ impl Bucket for MemoryBucket {
             (key.clone(), std::cmp::Reverse(number))
         };
         self.request(|objects, _| {
-            let after = after.map(|it| order(&it.key, &it.version));
+            let after = after.map(|cursor| match cursor {
+                Cursor::Key(key) => order(key, &None),
+                Cursor::Markers { key, version } => order(key, version),
+            });
             let rest = objects.entries(prefix);
             let rest = rest.filter(|it| Some(order(&it.key, &it.version)) > after);
             let entries = Vec::from_iter(rest.take(PAGE));
             let next = entries.get(PAGE - 1).cloned();
-            let next = next.map(|Entry { key, version, .. }| Cursor { key, version });
+            let next = next.map(|Entry { key, version, .. }| Cursor::Markers { key, version });
             Ok(Page { entries, next })
         })
     }

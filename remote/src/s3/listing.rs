@@ -31,13 +31,30 @@ pub struct Entry {
     pub class: String,
 }
 
-/// A position in a listing. It stays valid across restarts.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Cursor {
-    /// The last key, without the remote's prefix.
-    pub key: String,
-    /// The last version of that key; `None` continues with the next key.
-    pub version: Option<String>,
+/// A position in a listing.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Cursor {
+    /// After all versions of this key, which lacks the remote's prefix. It stays valid across
+    /// restarts.
+    Key(String),
+    /// Where the store ended a page of versions. The markers are opaque, and only sent back:
+    /// MinIO's key marker, for one, is not a key.
+    Markers {
+        /// The `NextKeyMarker`.
+        key: String,
+        /// The `NextVersionIdMarker`.
+        version: Option<String>,
+    },
+}
+
+impl Cursor {
+    /// The key marker and the version marker of a request to a remote with this prefix.
+    pub(super) fn markers(&self, prefix: &str) -> (String, Option<&str>) {
+        match self {
+            Self::Key(key) => (format!("{prefix}{key}"), None),
+            Self::Markers { key, version } => (key.clone(), version.as_deref()),
+        }
+    }
 }
 
 /// Entries in key order; the versions of a key are ordered from newest to oldest.
@@ -47,6 +64,19 @@ pub struct Page {
     pub entries: Vec<Entry>,
     /// The start of the next page; `None` at the end.
     pub next: Option<Cursor>,
+}
+
+impl Page {
+    /// Narrows a page of the keys that begin with `key` to the versions of `key` itself. They come
+    /// first, so the listing ends with the first entry of another key.
+    #[must_use]
+    pub fn only(mut self, key: &str) -> Self {
+        if self.entries.iter().any(|entry| entry.key != key) {
+            self.entries.retain(|entry| entry.key == key);
+            self.next = None;
+        }
+        self
+    }
 }
 
 pub(super) fn malformed(field: &str) -> RemoteError {
@@ -67,17 +97,22 @@ impl Listing<'_> {
         flag.ok_or_else(|| malformed("IsTruncated"))
     }
 
-    /// Decodes a key, and removes the prefix.
-    pub(super) fn key(&self, parent: &Element, field: &str) -> Result<String, RemoteError> {
-        let mut key = parent.get(field).map(str::to_owned);
-        if self.root.get("EncodingType") == Some("url") {
-            key = key.and_then(|key| {
-                let spaced = key.replace('+', " ");
-                Some(percent_decode_str(&spaced).decode_utf8().ok()?.into_owned())
-            });
+    /// The text of a field that `encoding-type` applies to.
+    pub(super) fn decoded(&self, parent: &Element, field: &str) -> Result<String, RemoteError> {
+        let text = parent.get(field).ok_or_else(|| malformed(field))?;
+        if self.root.get("EncodingType") != Some("url") {
+            return Ok(text.to_owned());
         }
-        let relative = key.as_deref().and_then(|key| key.strip_prefix(self.prefix));
-        relative.map(str::to_owned).ok_or_else(|| malformed(field))
+        let spaced = text.replace('+', " ");
+        let decoded = percent_decode_str(&spaced).decode_utf8();
+        Ok(decoded.map_err(|_| malformed(field))?.into_owned())
+    }
+
+    /// The key of an entry, without the prefix.
+    fn key(&self, entry: &Element) -> Result<String, RemoteError> {
+        let key = self.decoded(entry, "Key")?;
+        let relative = key.strip_prefix(self.prefix);
+        relative.map(str::to_owned).ok_or_else(|| malformed("Key"))
     }
 
     /// Some stores send versions and delete markers as two lists. Merging keeps the order of each.
@@ -115,7 +150,7 @@ impl Listing<'_> {
         let len = field("Size").and_then(|size| size.parse().ok());
         let version = field("VersionId").filter(|id| !id.is_empty());
         Ok(Entry {
-            key: self.key(element, "Key")?,
+            key: self.key(element)?,
             version: (!plain).then(|| version.unwrap_or("null").to_owned()),
             latest: plain || field("IsLatest") == Some("true"),
             marker,

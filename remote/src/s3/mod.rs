@@ -8,6 +8,8 @@
 mod listing;
 mod request;
 mod server;
+#[cfg(test)]
+mod tests;
 mod trailer;
 
 use std::collections::BTreeMap;
@@ -168,7 +170,7 @@ impl<E: ClientError> S3Client<E> {
 
     /// Lists the current objects after the cursor. The folder object of the prefix is left out.
     pub async fn list(&self, after: Option<&Cursor>) -> Result<Page, E> {
-        let start = after.map(|cursor| format!("{}{}", self.prefix, cursor.key));
+        let start = after.map(|cursor| cursor.markers(&self.prefix).0);
         let mut token: Option<String> = None;
         for _ in 0..EMPTY_PAGES_MAX {
             let request = self.listing("").query("list-type", "2");
@@ -185,9 +187,8 @@ impl<E: ClientError> S3Client<E> {
                 return Ok(page(entries, after, None)?);
             }
             if let Some(last) = entries.last() {
-                let key = last.key.clone();
-                let version = None;
-                return Ok(page(entries, after, Some(Cursor { key, version }))?);
+                let next = Cursor::Key(last.key.clone());
+                return Ok(page(entries, after, Some(next))?);
             }
             let next = root.get("NextContinuationToken");
             token = Some(
@@ -208,9 +209,9 @@ impl<E: ClientError> S3Client<E> {
         let mut entries = Vec::new();
         let mut after = None;
         loop {
-            let page = self.versions_below(key, after.as_ref()).await?;
-            entries.extend(page.entries.into_iter().filter(|entry| entry.key == key));
-            after = page.next.filter(|next| next.key == key);
+            let page = self.versions_below(key, after.as_ref()).await?.only(key);
+            entries.extend(page.entries);
+            after = page.next;
             if after.is_none() {
                 return Ok(entries);
             }
@@ -219,11 +220,10 @@ impl<E: ClientError> S3Client<E> {
 
     /// As [`Self::list_versions`], for the keys that begin with `below`.
     pub async fn versions_below(&self, below: &str, after: Option<&Cursor>) -> Result<Page, E> {
-        let key = after.map(|cursor| format!("{}{}", self.prefix, cursor.key));
-        let version = after.and_then(|cursor| cursor.version.as_deref());
+        let (key, version) = after.map(|cursor| cursor.markers(&self.prefix)).unzip();
         let request = self.listing(below).query("versions", "");
         let request = request.query("key-marker", key.as_deref());
-        let request = request.query("version-id-marker", version);
+        let request = request.query("version-id-marker", version.flatten());
         let names = ["ListVersionsResult", "ListObjectVersionsResult"];
         let (_, root) = request.xml(&names).await?;
         let root = &root;
@@ -232,8 +232,8 @@ impl<E: ClientError> S3Client<E> {
         let mut next = None;
         if listing.is_truncated()? {
             let version = root.get("NextVersionIdMarker").filter(|id| !id.is_empty());
-            next = Some(Cursor {
-                key: listing.key(root, "NextKeyMarker")?,
+            next = Some(Cursor::Markers {
+                key: listing.decoded(root, "NextKeyMarker")?,
                 version: version.map(str::to_owned),
             });
         }
@@ -417,11 +417,9 @@ impl<E: ClientError> S3Client<E> {
     /// The unquoted ETags of an upload's parts, by number.
     pub async fn parts(&self, key: &str, upload: &str) -> Result<BTreeMap<u32, String>, E> {
         let mut parts = BTreeMap::new();
+        let mut after: Option<String> = None;
         loop {
             let before = parts.len();
-            let after = parts
-                .last_key_value()
-                .map(|(number, _)| u32::to_string(number));
             let request = Request::object(self, Method::GET, key).query("uploadId", upload);
             let request = request.query("part-number-marker", after.as_deref());
             let (_, root) = request.xml(&["ListPartsResult"]).await?;
@@ -433,6 +431,11 @@ impl<E: ClientError> S3Client<E> {
             if root.get("IsTruncated") != Some("true") || parts.len() == before {
                 return Ok(parts);
             }
+            let next = root.get("NextPartNumberMarker");
+            after = match next.filter(|marker| !marker.is_empty()) {
+                Some(marker) => Some(marker.to_owned()),
+                None => parts.keys().next_back().map(u32::to_string),
+            };
         }
     }
 

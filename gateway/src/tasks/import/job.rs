@@ -86,9 +86,8 @@ impl Handler for ImportJob {
         let run = self.prepare(task).await?;
         let source = &run.source;
         // The checkpoint is the last key that was imported with all its versions.
-        let after_key = |key| Cursor { key, version: None };
         let last = String::from_utf8_lossy(&task.checkpoint()).into_owned();
-        let mut after = (!last.is_empty()).then(|| after_key(last));
+        let mut after = (!last.is_empty()).then_some(Cursor::Key(last));
         let mut grouper = KeyGrouper::default();
         loop {
             task.pace(0).await;

@@ -59,10 +59,9 @@ mod tests {
             modified_ms: 0,
             class: String::new(),
         };
-        let (key, version) = (String::new(), None);
         let page = Page {
             entries: keys.chars().map(entry).collect(),
-            next: more.then_some(Cursor { key, version }),
+            next: more.then_some(Cursor::Key(String::new())),
         };
         let keys = grouper.complete(page).into_iter();
         keys.map(|one| (one.key, one.versions.len(), one.excess))

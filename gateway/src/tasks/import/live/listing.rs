@@ -127,11 +127,10 @@ impl<'a> Pairs<'a> {
         if let Some(local) = &mut local {
             local.take(after).await?;
         }
-        let (key, version) = (after.to_owned(), None);
         Ok(Self {
             task,
             source,
-            cursor: (!after.is_empty()).then_some(Cursor { key, version }),
+            cursor: (!after.is_empty()).then(|| Cursor::Key(after.to_owned())),
             has_ended: false,
             grouper: KeyGrouper::default(),
             listed: VecDeque::new(),
