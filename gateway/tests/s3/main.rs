@@ -19,6 +19,7 @@ mod import;
 mod in_force;
 mod inline;
 mod jobs;
+mod keys;
 mod lifecycle;
 mod listing;
 mod lock;

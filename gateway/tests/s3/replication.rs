@@ -2,6 +2,7 @@
 
 mod conflicts;
 mod foreign;
+mod keys;
 mod outages;
 mod tags;
 

@@ -9,6 +9,7 @@ use s3s::{S3Error, S3Result};
 use crate::front::auth::Action;
 use crate::front::request::{Head, Target};
 use crate::front::s3::{OPERATIONS, errors};
+use crate::store::text::xml::is_forbidden;
 
 const COPY_SOURCE: &str = "x-amz-copy-source";
 
@@ -260,6 +261,13 @@ impl Operation {
                 if kept.iter().any(|(other, _)| other == name) {
                     let text = format!("The query parameter {name} is repeated");
                     return Err(errors::invalid_request(text));
+                }
+                // s3s would repeat the value in its error, and then fail to serialize that.
+                let is_typed = DEFAULTED.contains(&name) || name == "partNumber";
+                if is_typed && value.contains(is_forbidden) {
+                    let text =
+                        format!("The query parameter {name} has the invalid value {value:?}");
+                    return Err(errors::invalid_argument(text));
                 }
                 if !value.is_empty() || !DEFAULTED.contains(&name) {
                     kept.push(pair.clone());

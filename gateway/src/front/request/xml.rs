@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use enfilade_core::env::Clock;
+use enfilade_remote::xml::character;
 use futures::{Stream, StreamExt};
 use quick_xml::escape::partial_escape;
 use quick_xml::events::{BytesText, Event};
@@ -127,10 +128,11 @@ fn normalize(document: &[u8]) -> S3Result<Vec<u8>> {
             Event::Eof => return Ok(writer.into_inner()),
             Event::DocType(_) => return Err(malformed("a DOCTYPE is not allowed")),
             Event::CData(data) => text(&data),
-            Event::GeneralRef(name) => match name.resolve_char_ref().map_err(malformed)? {
-                Some(character) => text(character.encode_utf8(&mut [0; 4])),
-                None => Event::GeneralRef(name),
-            },
+            Event::GeneralRef(name) if name.is_char_ref() => {
+                let invalid = || malformed(format!("&{}; is not a character", &*name));
+                let character = character(&name).ok_or_else(invalid)?;
+                text(character.encode_utf8(&mut [0; 4]))
+            }
             event => event,
         };
         elements += usize::from(matches!(event, Event::Start(_) | Event::Empty(_)));

@@ -21,6 +21,7 @@ use crate::store::StoreError;
 use crate::store::identity::IdentityError;
 use crate::store::kms::KmsError;
 use crate::store::qos::Throttled;
+use crate::store::text::xml::is_forbidden;
 use crate::store::text::{Code, Invalid};
 
 /// The `Retry-After` value of a 503 response, in seconds.
@@ -35,6 +36,23 @@ pub(crate) fn error(code: S3ErrorCode, message: impl Into<String>) -> S3Error {
 pub(crate) fn custom(code: &str, status: StatusCode, message: impl Into<String>) -> S3Error {
     let mut error = error(S3ErrorCode::Custom(code.into()), message);
     error.set_status_code(status);
+    error
+}
+
+/// Spells out the characters of an error's message that XML forbids. s3s would send no response at
+/// all, and a reference would keep most clients from reading the code.
+pub(crate) fn printable(mut error: S3Error) -> S3Error {
+    let Some(message) = error.message().filter(|text| text.contains(is_forbidden)) else {
+        return error;
+    };
+    let mut spelled = String::new();
+    for character in message.chars() {
+        match is_forbidden(character) {
+            true => spelled.extend(character.escape_unicode()),
+            false => spelled.push(character),
+        }
+    }
+    error.set_message(spelled);
     error
 }
 

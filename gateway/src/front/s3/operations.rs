@@ -65,7 +65,8 @@ macro_rules! operations {
                 let context = RequestContext::take(&mut request);
                 check_authorized_for(&context, $action)?;
                 let span = context.span.clone();
-                let response = $handler(self, &context, request.input).instrument(span).await?;
+                let response = $handler(self, &context, request.input).instrument(span).await;
+                let response = response.map_err(errors::printable)?;
                 context.check_record_authorized()?;
                 Ok(response)
             }

@@ -183,7 +183,7 @@ impl Layer {
             }
             Ok(Route::S3(prepared)) => prepared.run(s3).await?,
             Ok(Route::Served(response)) => response,
-            Err(error) => error
+            Err(error) => errors::printable(error)
                 .to_http_response()
                 .map_err(|error| HttpError::from_std_error(error.into()))?,
         };
@@ -472,12 +472,13 @@ fn complete(response: &mut HttpResponse, request_id: &str) {
         response.headers_mut().remove(CONTENT_TYPE);
         response.headers_mut().remove(CONTENT_LENGTH);
     }
-    // A body in memory is XML or a policy; objects are streams. s3s leaves a carriage return in a
-    // key unescaped, and the client's parser would turn it into a line feed.
-    let is_affected = |body: &Bytes| body.starts_with(b"<") && body.contains(&b'\r');
-    if let Some(body) = response.body().bytes().filter(is_affected) {
-        let lines: Vec<&[u8]> = body.split(|byte| *byte == b'\r').collect();
-        *response.body_mut() = lines.join(&b"&#13;"[..]).into();
+    // A body in memory is XML or a policy; objects are streams.
+    let xml = response
+        .body()
+        .bytes()
+        .filter(|body| body.starts_with(b"<"));
+    if let Some(body) = xml.as_deref().and_then(document::with_references) {
+        *response.body_mut() = body.into();
     }
     identify_error(response, request_id);
     identify(response.headers_mut(), request_id);

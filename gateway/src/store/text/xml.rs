@@ -116,11 +116,8 @@ impl Element {
     }
 
     fn append(&mut self, text: &str) -> Parsed<()> {
-        // XML 1.0 cannot represent these, so no client could read the document back.
-        let illegal = |c| matches!(c, '\0'..='\u{1f}' | '\u{fffe}' | '\u{ffff}');
-        if !self.allows_controls
-            && text.contains(|c| illegal(c) && !matches!(c, '\t' | '\n' | '\r'))
-        {
+        // No client could read the document back.
+        if !self.allows_controls && text.contains(is_forbidden) {
             return Err(self.malformed("contains a control character"));
         }
         self.text.push_str(text);
@@ -244,6 +241,12 @@ impl Element {
         let cause = cause.to_string().replace(char::is_control, " ");
         self.malformed(format!("is not well-formed XML: {cause:.200}"))
     }
+}
+
+/// Whether XML 1.0 has no way to represent a character. A key may hold it nevertheless.
+pub(crate) const fn is_forbidden(character: char) -> bool {
+    matches!(character, '\0'..='\u{1f}' | '\u{fffe}' | '\u{ffff}')
+        && !matches!(character, '\t' | '\n' | '\r')
 }
 
 /// Writes an element that holds text.

@@ -23,7 +23,7 @@ use crate::front::auth::signature_required;
 use crate::front::request::RequestContext;
 use crate::front::s3::list::{encoding, some};
 use crate::front::s3::object::conditions::timestamp;
-use crate::front::s3::{Backend, errors};
+use crate::front::s3::{Backend, document, errors};
 use crate::store::owner::account_of;
 
 /// The region in which S3 has no location constraint.
@@ -199,12 +199,12 @@ pub(crate) async fn list(
         buckets.pop();
     }
     let last = buckets.last().and_then(|bucket| bucket.name.as_deref());
-    Ok(S3Response::new(ListBucketsOutput {
+    document::respond(ListBucketsOutput {
         continuation_token: last.filter(|_| more).map(encoding::token),
         buckets: Some(buckets),
         owner: Some(owner::to_dto(backend, account)),
         prefix: input.prefix,
-    }))
+    })
 }
 
 /// Checks that S3 clients could create and address a bucket of this name.

@@ -19,7 +19,7 @@ use crate::front::request::RequestContext;
 use crate::front::s3::object::attributes::signed;
 use crate::front::s3::object::class::{ListedClass, listed_classes};
 use crate::front::s3::object::conditions::{strong, timestamp};
-use crate::front::s3::{Backend, acl, checksum, errors};
+use crate::front::s3::{Backend, acl, checksum, document, errors};
 
 /// The entries of one response, and the position where the next begins.
 struct Listing {
@@ -174,7 +174,7 @@ pub(crate) async fn objects(
     let Listing { entries, next, .. } = gather(backend, bucket, query, false).await?;
     let owners = owners(backend, bucket, &entries).await?;
     let (contents, prefixes) = to_dto(backend, bucket, entries, encoding, owners).await?;
-    Ok(S3Response::new(ListObjectsOutput {
+    document::respond(ListObjectsOutput {
         name: Some(input.bucket),
         prefix: Some(encoding.write(&prefix)),
         marker: Some(encoding.write(&input.marker.unwrap_or_default())),
@@ -186,7 +186,7 @@ pub(crate) async fn objects(
         next_marker: next.map(|text| encoding.write(&text)),
         encoding_type: encoding.to_dto(),
         request_charged: None,
-    }))
+    })
 }
 
 pub(crate) async fn objects_v2(
@@ -221,7 +221,7 @@ pub(crate) async fn objects_v2(
         _ => Vec::new(),
     };
     let (contents, prefixes) = to_dto(backend, bucket, entries, encoding, owners).await?;
-    Ok(S3Response::new(ListObjectsV2Output {
+    document::respond(ListObjectsV2Output {
         name: Some(input.bucket),
         prefix: Some(encoding.write(&prefix)),
         max_keys: Some(input.max_keys.unwrap_or(1000)),
@@ -237,7 +237,7 @@ pub(crate) async fn objects_v2(
         encoding_type: encoding.to_dto(),
         start_after: input.start_after.map(|text| encoding.write(&text)),
         request_charged: None,
-    }))
+    })
 }
 
 #[cfg(test)]

@@ -20,7 +20,7 @@ use crate::front::s3::multipart::{PARTS_MAX, UploadChecksum, find, restored, upl
 use crate::front::s3::object::conditions::strong;
 use crate::front::s3::object::write::{Target, put_version};
 use crate::front::s3::sse::{self, CustomerKey};
-use crate::front::s3::{Backend, errors};
+use crate::front::s3::{Backend, Document, errors};
 
 pub(crate) async fn upload(
     backend: &Backend,
@@ -80,17 +80,16 @@ pub(crate) async fn upload(
         e_tag: Some(strong(named_etag)),
         location: context.extras.url.clone(),
         key: Some(input.key),
-        version_id,
         ..CompleteMultipartUploadOutput::default()
     };
     if let Some(checksum) = summary.checksum {
         output.checksum_type = Some(scope_type(checksum.scope));
         set_checksum!(output, checksum.algorithm, checksum.value);
     }
-    Ok(S3Response::with_headers(
-        output,
-        headers.unwrap_or_default(),
-    ))
+    let mut response = Document::of(&output)?.replacing(CompleteMultipartUploadOutput::default());
+    response.output.version_id = version_id;
+    response.headers = headers.unwrap_or_default();
+    Ok(response)
 }
 
 /// The object that the state machine assembled, and its length.

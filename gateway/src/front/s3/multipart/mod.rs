@@ -27,7 +27,7 @@ use crate::front::s3::object::class::listed_classes;
 use crate::front::s3::object::conditions::{Preconditions, timestamp};
 use crate::front::s3::object::write::Target;
 use crate::front::s3::sse::{self, Cipher, Mode};
-use crate::front::s3::{Backend, acl, errors, tagging};
+use crate::front::s3::{Backend, Document, acl, document, errors, tagging};
 use crate::store::Write;
 use crate::store::quota::Addition;
 
@@ -74,14 +74,18 @@ pub(crate) async fn create(
     };
     backend.apply(write).await?;
     let algorithm = chosen.map(|(algorithm, _)| checksum::name(algorithm));
-    let mut response = S3Response::new(CreateMultipartUploadOutput {
+    let mut output = CreateMultipartUploadOutput {
         bucket: Some(input.bucket),
         checksum_algorithm: algorithm.map(dto::ChecksumAlgorithm::from_static),
         checksum_type: chosen.map(|(_, scope)| scope_type(scope)),
         key: Some(input.key),
         upload_id: Some(upload.to_string()),
         ..CreateMultipartUploadOutput::default()
-    });
+    };
+    let document = Document::of(&output)?;
+    // s3s serializes the output again, for its headers.
+    output.key = None;
+    let mut response = document.replacing(output);
     sse::add_headers(encryption, headers, &mut response.headers);
     Ok(response)
 }
@@ -222,7 +226,7 @@ pub(crate) async fn list(
     let prefixes = prefixes.map(|prefix| CommonPrefix {
         prefix: Some(encoding.write(prefix)),
     });
-    Ok(S3Response::new(ListMultipartUploadsOutput {
+    document::respond(ListMultipartUploadsOutput {
         bucket: Some(input.bucket),
         common_prefixes: Some(prefixes.collect()),
         delimiter: some(input.delimiter).map(|text| encoding.write(&text)),
@@ -236,7 +240,7 @@ pub(crate) async fn list(
         request_charged: None,
         upload_id_marker: Some(upload_marker.unwrap_or_default()),
         uploads: Some(uploads.collect()),
-    }))
+    })
 }
 
 /// Fetches pages until the response is full or the listing ends.

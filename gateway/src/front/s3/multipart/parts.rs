@@ -21,7 +21,7 @@ use crate::front::s3::object::incoming::Destination;
 use crate::front::s3::object::write::Target;
 use crate::front::s3::quota::check_body;
 use crate::front::s3::sse::{self, Cipher, CustomerKey};
-use crate::front::s3::{Backend, acl, errors};
+use crate::front::s3::{Backend, acl, document, errors};
 use crate::store::Write;
 use crate::store::class::{self, Storage};
 use crate::store::object_io::StoredBlob;
@@ -212,7 +212,7 @@ pub(crate) async fn list(
         .checksum
         .map(|(algorithm, _)| checksum::name(algorithm));
     let parts = page.parts.into_iter().map(to_dto);
-    Ok(S3Response::new(ListPartsOutput {
+    document::respond(ListPartsOutput {
         bucket: Some(input.bucket),
         checksum_algorithm: algorithm.map(dto::ChecksumAlgorithm::from_static),
         checksum_type: page.checksum.map(|(_, scope)| scope_type(scope)),
@@ -227,7 +227,7 @@ pub(crate) async fn list(
         storage_class: Some(extensions.class_name().to_owned().into()),
         upload_id: Some(input.upload_id),
         ..ListPartsOutput::default()
-    }))
+    })
 }
 
 /// A page of the parts of an upload with these extensions; `None` if the upload does not exist.

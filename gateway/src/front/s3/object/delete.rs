@@ -17,7 +17,7 @@ use super::conditions::Preconditions;
 use crate::front::auth::Action;
 use crate::front::request::RequestContext;
 use crate::front::s3::backend::{checked_key, version_of};
-use crate::front::s3::{Backend, errors, lock, replica};
+use crate::front::s3::{Backend, document, errors, lock, replica};
 use crate::store::text::version_text;
 use crate::store::{Change, replication};
 
@@ -165,7 +165,7 @@ pub(crate) async fn many(
                 .push(error_dto(object, &error)),
         }
     }
-    Ok(S3Response::new(output))
+    document::respond(output)
 }
 
 async fn delete_named(
