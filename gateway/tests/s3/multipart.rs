@@ -223,6 +223,40 @@ async fn composite_checksums_follow_from_the_parts() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn no_checksum_of_a_listed_part_goes_unverified() {
+    let cluster = Cluster::start().await;
+    let client = cluster.bucket("bucket").await;
+    let upload = begin(&client, "/bucket/key").await;
+    let put = part("/bucket/key", &upload, "1").header("x-amz-checksum-crc32", "AAAAAA==");
+    let etag = etag(&client.send(put).await.expect(200));
+    let finish = |checksums: &str| {
+        let xml = format!(
+            "<CompleteMultipartUpload><Part><PartNumber>1</PartNumber><ETag>{etag}</ETag>\
+             {checksums}</Part></CompleteMultipartUpload>"
+        );
+        let request = call("POST", "/bucket/key").query("uploadId", &upload);
+        client.send(request.body(xml))
+    };
+    let right = "<ChecksumCRC32>AAAAAA==</ChecksumCRC32>";
+    let unsupported = ["MD5", "SHA512", "XXHASH128", "XXHASH3", "XXHASH64"];
+    let supported = ["CRC32C", "CRC64NVME", "SHA1", "SHA256"];
+    for (names, status, code) in [
+        (&unsupported[..], 501, "NotImplemented"),
+        (&supported[..], 400, "InvalidPart"),
+    ] {
+        for name in names {
+            let wrong = format!("<Checksum{name}>AQ==</Checksum{name}>");
+            finish(&wrong).await.refused(status, code);
+            finish(&format!("{right}{wrong}"))
+                .await
+                .refused(status, code);
+        }
+    }
+    let unset = format!("{right}<ChecksumSHA1/><ChecksumSHA512/>");
+    finish(&unset).await.expect(200);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_copy_is_an_object_of_its_own() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("bucket").await;

@@ -150,7 +150,7 @@ struct NamedPart {
 ///
 /// # Errors
 /// `MalformedXML` when it is empty or too long, or a part lacks its number or ETag;
-/// `InvalidPartOrder`; `InvalidPart` for a number out of range.
+/// `InvalidPartOrder`; `InvalidPart` for a number out of range; as [`checksum_of`].
 fn chosen_parts(named: &[CompletedPart]) -> S3Result<Vec<NamedPart>> {
     if named.is_empty() || named.len() > PARTS_MAX {
         let text = format!("The request must list 1 to {PARTS_MAX} parts");
@@ -175,18 +175,64 @@ fn chosen_parts(named: &[CompletedPart]) -> S3Result<Vec<NamedPart>> {
             let text = "The list of parts was not in ascending order";
             return Err(errors::error(S3ErrorCode::InvalidPartOrder, text));
         }
-        let mut given = named_checksums!(part).into_iter();
-        let given = given.find_map(|(algorithm, value)| value.map(|value| (algorithm, value)));
+        let given = checksum_of(part)?;
         parts.push(NamedPart {
             chosen: ChosenPart {
                 number,
                 etag: etag.value().to_owned(),
-                checksum: given.map(|(_, value)| value.clone()),
+                checksum: given.map(|(_, value)| value.to_owned()),
             },
             algorithm: given.map(|(algorithm, _)| algorithm),
         });
     }
     Ok(parts)
+}
+
+/// The checksum that the request lists for a part. An empty one counts as absent.
+///
+/// # Errors
+/// When it lists one that could not be verified: 501 for an unsupported algorithm, and
+/// `InvalidPart` for a second checksum, because a part is stored with one.
+fn checksum_of(part: &CompletedPart) -> S3Result<Option<(ChecksumAlgorithm, &str)>> {
+    // Without `..`, so that a field which s3s adds cannot be overlooked.
+    let CompletedPart {
+        checksum_md5,
+        checksum_sha512,
+        checksum_xxhash128,
+        checksum_xxhash3,
+        checksum_xxhash64,
+        checksum_crc32: _,
+        checksum_crc32c: _,
+        checksum_crc64nvme: _,
+        checksum_sha1: _,
+        checksum_sha256: _,
+        e_tag: _,
+        part_number: _,
+    } = part;
+    for (element, value) in [
+        ("ChecksumMD5", checksum_md5),
+        ("ChecksumSHA512", checksum_sha512),
+        ("ChecksumXXHASH128", checksum_xxhash128),
+        ("ChecksumXXHASH3", checksum_xxhash3),
+        ("ChecksumXXHASH64", checksum_xxhash64),
+    ] {
+        if value.as_ref().is_some_and(|value| !value.is_empty()) {
+            let advice = "Use CRC32, CRC32C, CRC64NVME, SHA1 or SHA256";
+            return Err(errors::unsupported(
+                "CompleteMultipartUpload",
+                element,
+                advice,
+            ));
+        }
+    }
+    let mut given = named_checksums!(part)
+        .into_iter()
+        .filter_map(|(algorithm, value)| Some((algorithm, value?.as_str())))
+        .filter(|(_, value)| !value.is_empty());
+    match (given.next(), given.next()) {
+        (only, None) => Ok(only),
+        _ => Err(invalid_part("a part has more than one checksum")),
+    }
 }
 
 fn invalid_part(why: &str) -> S3Error {
