@@ -99,11 +99,29 @@ async fn a_version_2_url_expires_and_cannot_become_another_operation() {
         in_an_hour(),
     );
     send(&client, "GET", &merged, &[]).await.expect(403);
-    let list = url("/bucket?list-type=2", "GET\n\n\n{}\n/bucket/", in_an_hour());
-    assert_eq!(
-        send(&client, "GET", &list, &[]).await.elements("Key"),
-        ["key"]
-    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_version_2_url_lists_nothing_because_its_prefix_is_not_signed() {
+    let cluster = Cluster::start().await;
+    let client = cluster.bucket("bucket").await;
+    let get = async |target: &str, resource: &str| {
+        let link = url(target, &format!("GET\n\n\n{{}}\n{resource}"), in_an_hour());
+        send(&client, "GET", &link, &[]).await
+    };
+    for (target, resource) in [
+        ("/bucket?prefix=alice", "/bucket/"),
+        ("/bucket?list-type=2", "/bucket/"),
+        ("/bucket?versions", "/bucket/?versions"),
+        ("/bucket?uploads", "/bucket/?uploads"),
+        ("/?prefix=alice", "/"),
+    ] {
+        let answer = get(target, resource).await.refused(403, "AccessDenied");
+        assert!(answer.text().contains("s3v4"), "{}", answer.text());
+    }
+    get("/bucket?location", "/bucket/?location")
+        .await
+        .expect(200);
 }
 
 #[tokio::test(start_paused = true)]

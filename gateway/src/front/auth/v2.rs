@@ -10,7 +10,7 @@ use s3s::{S3ErrorCode, S3Result};
 use sha1::Sha1;
 
 use crate::front::auth::{Keys, Payload, Signed, denied, mismatch, v4};
-use crate::front::request::{Head, Target, date};
+use crate::front::request::{Head, Operation, Target, date};
 use crate::front::s3::errors;
 
 /// The name of this version in policies.
@@ -69,6 +69,7 @@ pub(crate) fn is_presigned(head: &Head) -> bool {
 }
 
 pub(super) fn verify_query(keys: Keys<'_>, head: &Head, now: i64) -> S3Result<(Signed, Payload)> {
+    refuse_listing(head)?;
     let parameter = |name| head.parameter(name).unwrap_or_default();
     let Ok(expires) = parameter("Expires").parse::<i64>() else {
         return Err(denied("The Expires parameter must be a number of seconds"));
@@ -92,6 +93,18 @@ pub(super) fn verify_query(keys: Keys<'_>, head: &Head, now: i64) -> S3Result<(S
         time: Some(expires - v4::EXPIRES_MAX),
     };
     Ok((signed, payload))
+}
+
+/// The signature does not cover `prefix`, so a link to one folder would list all the others.
+fn refuse_listing(head: &Head) -> S3Result<()> {
+    match Operation::of(head) {
+        Ok(operation) if operation.parameters.contains(&"prefix") => Err(denied(format!(
+            "A presigned URL for {} needs Signature Version 4, because version 2 does not sign \
+             the prefix. With boto3, create the client with Config(signature_version=\"s3v4\")",
+            operation.name
+        ))),
+        _ => Ok(()),
+    }
 }
 
 /// Verifies `Authorization: AWS <fields>`.
