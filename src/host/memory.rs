@@ -213,7 +213,12 @@ fn gateway_parts(limits: &Limits, clients: u64) -> Vec<Part> {
         part(
             "responses being sent",
             path.sending_memory(),
-            "read_budget / 2, at least 32 MiB",
+            "read_budget / 2 - 48 MiB, at least 32 MiB",
+        ),
+        part(
+            "listings and other buffered responses",
+            path.response_memory(),
+            "read_budget up to 64 MiB, or a quarter of it",
         ),
         part(
             "S3 Select queries",

@@ -26,6 +26,7 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) use self::ahead::Lookaheads;
 use self::viewer::Viewer;
+use crate::front::response::Lease;
 use crate::front::s3::{Backend, errors};
 use crate::store::remotes::{self, RemoteKind};
 
@@ -34,6 +35,9 @@ const PAGE_TIME: Duration = Duration::from_secs(1);
 
 /// A page is full once its objects take this many bytes.
 const PAGE_BYTES_MAX: usize = 2 << 20;
+
+/// The memory of a search: its page, a partition's page of 1 MiB, and as much found ahead.
+const SEARCH_BYTES: usize = PAGE_BYTES_MAX + (2 << 20);
 
 /// The refusal of an expression that an older partition could not parse.
 pub const NEEDS_LEVEL_3: &str = "size units, ILIKE and DATE() need cluster level 3: upgrade every \
@@ -79,7 +83,7 @@ pub struct Requester {
 }
 
 /// One page of a search.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug)]
 pub struct SearchResults {
     /// The fields of each object as a JSON object, in key order.
     pub objects: Vec<String>,
@@ -87,6 +91,7 @@ pub struct SearchResults {
     pub next: Option<String>,
     /// The parts of the expression that are unlikely to mean what was typed.
     pub warnings: Vec<String>,
+    lease: Option<Lease>,
 }
 
 /// A search that was refused or has failed.
@@ -117,14 +122,33 @@ pub(crate) async fn page(
     request: &SearchRequest,
 ) -> Result<SearchResults, SearchError> {
     let results = collect(backend, requester, request).await;
-    results.map_err(|error: S3Error| SearchError {
+    results.map_err(|error| failure(request, &error))
+}
+
+/// The JSON body for a page.
+pub(crate) fn response(
+    backend: &Backend,
+    page: SearchResults,
+    request: &SearchRequest,
+) -> Result<s3s::Body, SearchError> {
+    let objects = page.objects.join(",");
+    let next = serde_json::Value::from(page.next);
+    let warnings = serde_json::Value::from(page.warnings);
+    let mut json = format!(r#"{{"objects":[{objects}],"next":{next},"warnings":{warnings}}}"#);
+    json.shrink_to_fit();
+    let body = backend.responses.send(json.into(), page.lease);
+    body.map_err(|error| failure(request, &error))
+}
+
+fn failure(request: &SearchRequest, error: &S3Error) -> SearchError {
+    SearchError {
         status: (error.status_code()).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR),
         message: format!(
             "cannot search bucket {:?}: {}",
             request.bucket,
             error.message().unwrap_or(error.code().as_str())
         ),
-    })
+    }
 }
 
 /// The query with which a page begins.
@@ -158,16 +182,16 @@ async fn collect(
 ) -> S3Result<SearchResults> {
     let limit = check_limits(request)?;
     let viewer = Viewer::admit(backend, requester, request).await?;
+    let estimate = if request.key.is_some() {
+        0
+    } else {
+        SEARCH_BYTES
+    };
+    let lease = backend.responses.lease(viewer.caller(), estimate).await?;
     let (clock, bucket) = (&backend.env.clock, viewer.bucket().id);
     let deadline = clock.now() + PAGE_TIME;
     let mut query = first_query(backend, request, bucket, limit)?;
-    let filter = compile(query.condition.clone()).await?;
-    if filter.needs_level_3() && !backend.is_level_3() {
-        return Err(errors::invalid_argument(NEEDS_LEVEL_3));
-    }
-    if filter.needs_level_4() && Level::new(backend.view.root().level) < Level::FOURTH {
-        return Err(errors::invalid_argument(NEEDS_LEVEL_4));
-    }
+    let filter = compile(backend, query.condition.clone()).await?;
     let is_wanted = |key: &String| {
         key.starts_with(&request.prefix) && request.key.as_ref().is_none_or(|one| one == key)
     };
@@ -223,6 +247,7 @@ async fn collect(
         objects,
         next,
         warnings,
+        lease,
     })
 }
 
@@ -245,8 +270,15 @@ fn check_limits(request: &SearchRequest) -> S3Result<u32> {
     }
 }
 
-async fn compile(condition: Condition) -> S3Result<Filter> {
+async fn compile(backend: &Backend, condition: Condition) -> S3Result<Filter> {
     let filter = env::spawn_blocking(move || Filter::new(&condition)).await;
     let filter = filter.map_err(|error| errors::internal("the parser failed", error))?;
-    filter.map_err(|error| errors::invalid_argument(error.to_string()))
+    let filter = filter.map_err(|error| errors::invalid_argument(error.to_string()))?;
+    if filter.needs_level_3() && !backend.is_level_3() {
+        return Err(errors::invalid_argument(NEEDS_LEVEL_3));
+    }
+    if filter.needs_level_4() && Level::new(backend.view.root().level) < Level::FOURTH {
+        return Err(errors::invalid_argument(NEEDS_LEVEL_4));
+    }
+    Ok(filter)
 }

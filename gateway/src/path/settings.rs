@@ -93,10 +93,17 @@ impl Default for PathSettings {
 
 impl PathSettings {
     /// The memory, in addition to the read budget, of buffers that downloads have handed to their
-    /// connections without a copy.
+    /// connections without a copy. On small machines, it leaves room for [`Self::response_memory`].
     pub fn sending_memory(&self) -> u64 {
         let least = self.short_read_bytes() * SHARED_CHUNKS as u64;
-        least.max(self.read_budget / 2)
+        least.max((self.read_budget / 2).saturating_sub(48 << 20))
+    }
+
+    /// The memory, in addition to the read budget, of listings and other buffered responses. The
+    /// minimum lets one caller hold the longest page.
+    pub fn response_memory(&self) -> u64 {
+        let least = self.read_budget.clamp(16 << 20, 64 << 20);
+        least.max(self.read_budget / 4)
     }
 
     /// The memory, in addition to the write budget, for the incomplete stripes of slow uploads.

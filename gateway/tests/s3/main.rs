@@ -38,6 +38,7 @@ mod rollback;
 mod search;
 mod select;
 mod signatures;
+mod slow_clients;
 mod sts;
 mod support;
 mod tiering;

@@ -16,6 +16,7 @@ use http::HeaderMap;
 use s3s::{S3ErrorCode, S3Result};
 
 use crate::front::request::{IgnoredHeader, Operation, RequestContext};
+use crate::front::response::ResponseMemory;
 use crate::front::s3::{S3Settings, errors, replica};
 use crate::front::search::Lookaheads;
 use crate::front::select::Selects;
@@ -37,6 +38,8 @@ pub(crate) struct Backend {
     pub(crate) accesses: Arc<AccessRecorder>,
     /// The resources of S3 Select queries.
     pub(crate) selects: Arc<Selects>,
+    /// The memory of listings and other buffered responses.
+    pub(crate) responses: Arc<ResponseMemory>,
     /// The progress of searches between their pages.
     pub(crate) lookaheads: Arc<Lookaheads>,
 }

@@ -22,8 +22,8 @@ impl Document {
         Self::write(|xml| xml.element_with_ns(root, NAMESPACE, content))
     }
 
-    /// Serializes an output that holds keys or other text of the client. s3s would fail on a control
-    /// character in them, after the operation has taken effect.
+    /// Serializes an output that holds keys or other text of the client. s3s would fail on a
+    /// control character in them, after the operation has taken effect.
     pub(crate) fn of(output: &impl Serialize) -> S3Result<Self> {
         Self::write(|xml| output.serialize(xml))
     }

@@ -4,6 +4,7 @@ use enfilade_core::api::extension::KeySource;
 use enfilade_core::api::record::ObjectRecord;
 use enfilade_core::api::root::Bucket;
 use enfilade_core::api::search::Filter;
+use enfilade_iam::Caller;
 use http::header::{REFERER, USER_AGENT};
 use s3s::S3Result;
 
@@ -81,6 +82,10 @@ impl Viewer {
 
     pub(super) const fn bucket(&self) -> &Bucket {
         &self.bucket
+    }
+
+    pub(super) fn caller(&self) -> Option<&Caller> {
+        self.context.caller()
     }
 
     pub(super) const fn pass(&self) -> &Pass {

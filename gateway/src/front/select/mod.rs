@@ -7,7 +7,6 @@
 mod events;
 mod metrics;
 mod parquet;
-mod places;
 mod request;
 mod scan;
 mod sink;
@@ -20,7 +19,6 @@ use enfilade_core::api::key::ObjectKey;
 use enfilade_core::api::query::FetchedObject;
 use enfilade_crypto::DataKey;
 use enfilade_formats::{Limits, Sandbox};
-use enfilade_iam::Caller;
 use enfilade_query::select::{Input, MEMORY_MAX, Plan, Request};
 use http::StatusCode;
 use prometheus::{IntCounter, IntGauge, Registry};
@@ -32,12 +30,12 @@ use tracing::Instrument;
 
 use self::events::{Running, Totals};
 use self::metrics::SelectMetrics;
-use self::places::{Place, Places};
 use self::sink::Sink;
 use crate::front::access::bounded;
 use crate::front::request::RequestContext;
 use crate::front::s3::sse::{Cipher, CustomerKey};
 use crate::front::s3::{Backend, errors};
+use crate::front::shares::{self, Place, Shares};
 use crate::path::compute::Compute;
 use crate::path::settings::PathSettings;
 use crate::path::types::ReadStream;
@@ -60,9 +58,9 @@ pub fn queries_max(settings: &PathSettings) -> u64 {
 
 /// The resources that the queries of a gateway share.
 pub(crate) struct Selects {
-    places: Places,
+    places: Shares,
     /// One place for each child of the sandbox.
-    parquet_places: Places,
+    parquet_places: Shares,
     compute: Compute,
     sandbox: Sandbox,
     metrics: SelectMetrics,
@@ -72,8 +70,8 @@ impl Selects {
     pub(crate) fn new(settings: &PathSettings, registry: &Registry) -> prometheus::Result<Self> {
         let limits = Limits::select(settings.read_budget);
         Ok(Self {
-            places: Places::new(queries_max(settings) as usize),
-            parquet_places: Places::new(limits.children),
+            places: Shares::new(queries_max(settings) as usize),
+            parquet_places: Shares::new(limits.children),
             compute: Compute::new(),
             sandbox: Sandbox::new(limits),
             metrics: SelectMetrics::new(registry)?,
@@ -165,9 +163,7 @@ async fn take_places(
     context: &RequestContext,
     input: &Input,
 ) -> S3Result<(Option<Place>, Place)> {
-    // The sessions of a role have different ARNs, but count as one caller.
-    let name = |caller: &Caller| format!("{}/{}", caller.account(), caller.name());
-    let caller = context.caller().map(name).unwrap_or_default();
+    let caller = shares::holder(context.caller());
     let places = async {
         // The scarcer place comes first, so that its queue does not hold up other formats.
         let parquet = match input {

@@ -24,6 +24,7 @@ use crate::front::auth::{authenticate, claimed_key, signature_required};
 use crate::front::form;
 use crate::front::request::budget::{Budget, Reservation};
 use crate::front::request::{BodyKind, Flag, Head, Hosts, Operation, RequestContext, xml};
+use crate::front::response::{Lease, estimate};
 use crate::front::s3::body::announced_len;
 use crate::front::s3::object::resolve_plus;
 use crate::front::s3::{Backend, Document, POST_OBJECT, cors, document, errors};
@@ -167,6 +168,7 @@ impl Layer {
             }
             Err(error) => (Err(error), HeaderMap::new()),
         };
+        let mut lease = None;
         let mut response = match route {
             Ok(Route::S3(prepared)) if prepared.operation.is_copy() => {
                 let (s3, id, trail) = (s3.clone(), id.clone(), exchange.trail.clone());
@@ -181,12 +183,15 @@ impl Layer {
                 });
                 alive::answer(work, Arc::clone(&env.clock), alive::QUIET).await?
             }
-            Ok(Route::S3(prepared)) => prepared.run(s3).await?,
+            Ok(Route::S3(mut prepared)) => {
+                lease = prepared.lease.take();
+                prepared.run(s3).await?
+            }
             Ok(Route::Served(response)) => response,
-            Err(error) => errors::printable(error)
-                .to_http_response()
-                .map_err(|error| HttpError::from_std_error(error.into()))?,
+            Err(error) => error_response(error)?,
         };
+        self.describe_error(subject, &mut response);
+        let mut response = self.finish(response, lease, &id, &exchange.trail)?;
         if is_error(&response) {
             exchange.anonymous = None;
         }
@@ -203,11 +208,27 @@ impl Layer {
             response.headers_mut().insert(CONNECTION, close);
         }
         response.headers_mut().extend(cors);
-        self.describe_error(subject, &mut response);
-        complete(&mut response, &id);
-        let trail = &exchange.trail;
-        trail.note(|record| notes::result(record, &response));
         Ok(exchange.answer(response))
+    }
+
+    /// Completes and records a response, and charges a buffered body to the gateway's memory.
+    fn finish(
+        &self,
+        mut response: HttpResponse,
+        lease: Option<Lease>,
+        id: &str,
+        trail: &Trail,
+    ) -> Result<HttpResponse, HttpError> {
+        complete(&mut response, id);
+        trail.note(|record| notes::result(record, &response));
+        let Some(bytes) = response.body().bytes() else {
+            return Ok(response);
+        };
+        match self.0.backend.responses.send(bytes, lease) {
+            Ok(body) => Ok(response.map(|_| body)),
+            // The refusal is too small to be refused in turn.
+            Err(error) => self.finish(error_response(error)?, None, id, trail),
+        }
     }
 
     fn describe_error(&self, subject: Option<Subject>, response: &mut HttpResponse) {
@@ -373,6 +394,9 @@ impl Layer {
         context
             .trail
             .note(|record| notes::document(record, &context));
+        // Only now, so that no lease waits for the body of a request.
+        let estimate = estimate::of(backend, &context);
+        let lease = backend.responses.lease(context.caller(), estimate).await?;
         let pass = context.extras.pass.clone();
         normalized.extensions_mut().insert(context);
         Ok(PreparedRequest {
@@ -380,6 +404,7 @@ impl Layer {
             operation,
             request: normalized.map(|()| body),
             reservation,
+            lease,
         })
     }
 
@@ -417,6 +442,8 @@ struct PreparedRequest {
     request: HttpRequest,
     /// The XML body's share of the budget.
     reservation: Option<Reservation>,
+    /// The memory for the response.
+    lease: Option<Lease>,
     pass: Pass,
 }
 
@@ -443,6 +470,11 @@ fn refuse_control() -> HttpResponse {
     let xml = HeaderValue::from_static("application/xml");
     response.headers_mut().insert(CONTENT_TYPE, xml);
     response
+}
+
+fn error_response(error: S3Error) -> Result<HttpResponse, HttpError> {
+    let response = errors::printable(error).to_http_response();
+    response.map_err(|error| HttpError::from_std_error(error.into()))
 }
 
 fn is_error(response: &HttpResponse) -> bool {

@@ -31,6 +31,7 @@ use tokio::io::DuplexStream;
 
 use crate::front::access::AccessObserver;
 use crate::front::request::IgnoredHeader;
+use crate::front::response::ResponseMemory;
 use crate::front::s3::{Backend, S3Settings};
 use crate::front::search::{self, Requester, SearchError, SearchRequest, SearchResults};
 use crate::front::select::Selects;
@@ -186,6 +187,7 @@ impl Gateway {
         let metrics = Metrics::new(registry)?;
         let view = View::start(settings.view, env.clone(), Arc::clone(&metadata));
         let selects = Arc::new(Selects::new(&settings.path, registry)?);
+        let responses = Arc::new(ResponseMemory::new(&settings.path, Arc::clone(&env.clock)));
         let transfers = Arc::new(Transfers::new(&settings.path));
         let path = DataPath::new(
             settings.path,
@@ -226,6 +228,7 @@ impl Gateway {
             lookaheads: Arc::default(),
             throttle: Arc::new(Throttle::of_requests()),
             selects,
+            responses,
         };
         let pacer = Pacer::default();
         let layer = Layer::new(&backend, metrics.clone(), pacer.clone());
@@ -275,6 +278,18 @@ impl Gateway {
         request: &'a SearchRequest,
     ) -> BoxFuture<'a, Result<SearchResults, SearchError>> {
         Box::pin(search::page(&self.backend, requester, request))
+    }
+
+    /// The JSON body for a page of `request`. It holds the page's memory until it has been sent.
+    ///
+    /// # Errors
+    /// When the gateway has no memory left for it.
+    pub fn search_response(
+        &self,
+        page: SearchResults,
+        request: &SearchRequest,
+    ) -> Result<s3s::Body, SearchError> {
+        search::response(&self.backend, page, request)
     }
 
     /// Adds an observer, which receives the record of every request that arrives from now on.

@@ -2,6 +2,7 @@
 
 use std::sync::{Arc, Weak};
 
+use axum::body::Body;
 use axum::response::{IntoResponse as _, Response};
 use enfilade_core::env::Env;
 use enfilade_gateway::kms::Kms;
@@ -59,12 +60,11 @@ async fn search(
         secure: client.is_some_and(|client| client.secure),
         headers: parts.headers,
     };
-    let page = gateway(&cluster).await?.search(requester, &request).await;
-    let page = page.map_err(|error| AdminError::new(error.status, error.message))?;
-    let (objects, next) = (page.objects.join(","), serde_json::Value::from(page.next));
-    let warnings = serde_json::Value::from(page.warnings);
-    let body = format!(r#"{{"objects":[{objects}],"next":{next},"warnings":{warnings}}}"#);
-    Ok(([(CONTENT_TYPE, "application/json")], body).into_response())
+    let gateway = gateway(&cluster).await?;
+    let page = gateway.search(requester, &request).await;
+    let body = page.and_then(|page| gateway.search_response(page, &request));
+    let body = body.map_err(|error| AdminError::new(error.status, error.message))?;
+    Ok(([(CONTENT_TYPE, "application/json")], Body::new(body)).into_response())
 }
 
 /// This process's gateway. A process without that role starts one at its first search, which has
