@@ -103,11 +103,13 @@ export async function query(method, target, options) {
 
 /**
  * The root element of the response. Other bodies are not parsed, because Chromium's report of a
- * syntax error violates the content security policy.
+ * syntax error violates the content security policy. That includes a response that names a key with
+ * a character that XML forbids, which is the only use of hexadecimal references besides `&#xd;`.
  * @param {XMLHttpRequest} request
  */
 export function xml(request) {
-  return request.responseText.startsWith("<") ? request.responseXML?.documentElement : undefined;
+  const isXml = request.responseText.startsWith("<") && !/&#x(?!d;)/.test(request.responseText);
+  return isXml ? request.responseXML?.documentElement : undefined;
 }
 
 /** @param {XMLHttpRequest} request */

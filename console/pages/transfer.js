@@ -1,6 +1,6 @@
 // Uploads one file, in parts if it is large. The browser streams each part from the disk.
 
-import { element, hasStatus, query, send, text } from "./s3.js";
+import { element, hasStatus, send } from "./s3.js";
 
 /** @import { Options, Target } from "./s3.js" */
 
@@ -47,8 +47,9 @@ export async function upload(transfer) {
 async function uploadParts({ target, file, signal: cancelled, onProgress }, type, condition) {
   const failed = new AbortController();
   const signal = AbortSignal.any([cancelled, failed.signal]);
-  const created = await query("POST", target, { query: { uploads: "" }, headers: type, signal });
-  const upload = { uploadId: text(created, "UploadId") };
+  // Both POST responses repeat the key, so they need not be well-formed XML.
+  const created = await send("POST", target, { query: { uploads: "" }, headers: type, signal });
+  const upload = { uploadId: result(created, /<UploadId>([^<]+)</) };
   const size = Math.max(PART_BYTES, Math.ceil(file.size / PARTS_MAX));
   /** @type {string[]} */
   const parts = [];
@@ -74,13 +75,25 @@ async function uploadParts({ target, file, signal: cancelled, onProgress }, type
   try {
     await Promise.all(Array.from({ length: PARTS_AT_ONCE }, work));
     const body = `<CompleteMultipartUpload>${parts.join("")}</CompleteMultipartUpload>`;
-    await query("POST", target, { query: upload, headers: condition, body, signal });
+    const done = await send("POST", target, { query: upload, headers: condition, body, signal });
+    result(done, /<ETag>([^<]+)</);
   } catch (error) {
     failed.abort();
     // The first error is the one to report. An upload that remains is listed in the bucket's usage.
     await send("DELETE", target, { query: upload }).catch(() => null);
     throw error;
   }
+}
+
+/**
+ * The first group of a pattern that a successful response must match.
+ * @param {XMLHttpRequest} response
+ * @param {RegExp} pattern
+ */
+function result(response, pattern) {
+  const found = pattern.exec(response.responseText)?.[1];
+  if (!found) throw new Error("the server's response is incomplete");
+  return found;
 }
 
 /**

@@ -90,6 +90,15 @@ def test_small_and_large_files_are_uploaded_and_downloaded(console, s3, bucket, 
     assert s3.head_object(Bucket=bucket, Key="in/note.txt")["ContentType"] == "text/plain"
 
 
+def test_a_large_file_is_uploaded_under_a_key_that_xml_forbids(console, s3, bucket, tmp_path):
+    content = random.randbytes(2 * PART + 5)
+    (tmp_path / "film").write_bytes(content)
+    browse(console, bucket, prefix="\x01/")
+    upload(console, [tmp_path / "film"])
+    expect(console.rows("Objects")).to_have_count(1)
+    assert read(s3, bucket, "\x01/film") == content
+
+
 def test_a_folder_and_dropped_files_are_uploaded_into_a_new_folder(console, s3, bucket, tmp_path):
     (tmp_path / "tree/deep").mkdir(parents=True)
     (tmp_path / "tree/deep/leaf").write_text("leaf")
