@@ -185,8 +185,8 @@ impl Groups {
         for group in held {
             groups.hold(group).await?;
         }
-        for one in set_back {
-            groups.hold(one.group).await?.mark_set_back(one);
+        for (group, error) in set_back {
+            groups.hold(group).await?.mark_set_back(error);
         }
         Ok(groups)
     }

@@ -61,6 +61,8 @@ enum Verdict {
     Continues,
     /// The replica may still apply the rest of the chain.
     Open,
+    /// A follower has lost the end of the chain, which its leader may still have.
+    Lost,
     SetBack,
 }
 
@@ -84,10 +86,16 @@ impl Recorder {
             match compare(&chain, group, now).map_err(BackupError::io(&chain.folder))? {
                 Verdict::Continues => _ = self.compared.lock().insert(key),
                 Verdict::Open => {}
-                Verdict::SetBack => group.mark_set_back(SetBack {
-                    group: group.id,
-                    folder: chain.folder,
-                }),
+                Verdict::Lost => self.service.groups().doubt_followers(),
+                Verdict::SetBack => {
+                    let set_back = SetBack {
+                        group: group.id,
+                        folder: chain.folder,
+                    };
+                    if group.mark_set_back(set_back) && !group.is_young() {
+                        self.service.groups().doubt_followers();
+                    }
+                }
             }
         }
         let set_back =
@@ -105,6 +113,7 @@ fn compare(chain: &Chain, group: &Group, now: &Place) -> std::io::Result<Verdict
         let is_behind = group.is_current() && *group.applied().borrow() < end.index;
         return Ok(match is_behind || now.term > end.term {
             true => Verdict::SetBack,
+            false if group.is_voting_follower() && !group.has_reached(end.index) => Verdict::Lost,
             false => Verdict::Open,
         });
     }

@@ -29,6 +29,8 @@ pub(super) struct Eligibility {
     from: Duration,
     /// Whether a leader was heard in the timer's last rounds, so that it does not campaign.
     led: Arc<AtomicBool>,
+    /// Whether it is known to lack saved changes, which its leader may lack as well.
+    behind: Arc<AtomicBool>,
     clock: Arc<dyn Clock>,
 }
 
@@ -46,6 +48,7 @@ impl Eligibility {
             young,
             from,
             led: Arc::default(),
+            behind: Arc::default(),
             clock,
         };
         eligibility.settle();
@@ -54,7 +57,7 @@ impl Eligibility {
 
     /// Whether the replica may vote and campaign.
     pub(super) fn may_vote(&self) -> bool {
-        self.clock.now() >= self.from && !self.young.is()
+        self.clock.now() >= self.from && !self.young.is() && !self.behind.load(Ordering::Relaxed)
     }
 
     /// Enables or disables automatic elections. Call after each change. Calls are serialized, so
@@ -62,8 +65,15 @@ impl Eligibility {
     pub(super) fn settle(&self) {
         self.young.tell(|young| {
             let waits = self.clock.now() < self.from || self.led.load(Ordering::Relaxed);
-            self.raft.runtime_config().elect(!young && !waits);
+            let lacks = young || self.behind.load(Ordering::Relaxed);
+            self.raft.runtime_config().elect(!lacks && !waits);
         });
+    }
+
+    /// Records whether the replica is known to lack saved changes.
+    pub(super) fn set_behind(&self, behind: bool) {
+        self.behind.store(behind, Ordering::Relaxed);
+        self.settle();
     }
 
     /// Records whether a leader was heard in the last rounds of the timer.
@@ -114,12 +124,12 @@ impl Group {
         self.rows.set_young(self.id, false)?;
         *self.set_back.lock() = None;
         self.eligibility.young.grow();
-        self.eligibility.settle();
+        self.eligibility.set_behind(false);
         Ok(())
     }
 
     /// Marks the replica as catching up, because acknowledged entries are or may be lost.
-    fn lose(&self) {
+    pub(super) fn lose(&self) {
         self.eligibility.young.lose();
         self.eligibility.settle();
         // If this fails, the in-memory state still applies, even after the storage is reopened.
@@ -132,8 +142,13 @@ impl Group {
     /// Whether a loss could have gone undetected: no leader has contacted the replica since it was
     /// opened, and it is not a leader itself.
     fn is_in_doubt(&self) -> bool {
+        !self.heard.load(Ordering::Relaxed) && self.is_voting_follower()
+    }
+
+    /// Whether the replica counts as up to date, and has a leader to catch up from if it is not.
+    pub(crate) fn is_voting_follower(&self) -> bool {
         let alone = self.raft.voter_ids().eq([*self.raft.node_id()]);
-        !self.heard.load(Ordering::Relaxed) && !self.leads() && !alone && !self.is_young()
+        !self.leads() && !alone && !self.is_young() && self.set_back().is_none()
     }
 }
 

@@ -5,6 +5,9 @@
 //! replica is treated like one that has lost its log: it serves nothing and does not vote until a
 //! leader has brought it up to date. If a majority was set back, the group has no leader, so that
 //! nothing is written or erased until a restore.
+//!
+//! The replicas of a process share one store, so the others have gone back too. Their chains need
+//! not show it: one ends some seconds before its log, and is removed after its replica has left.
 
 use std::io;
 use std::path::PathBuf;
@@ -51,11 +54,15 @@ pub(crate) struct SetBack {
 }
 
 impl Groups {
-    /// Marks the stored replicas that lack the end of their chains. None may be open yet.
+    /// Finds the stored replicas that lack the end of their chains, and marks all that have gone
+    /// back with them as catching up. None may be open yet. Returns the errors to report, by group.
     ///
     /// # Errors
     /// [`SetBack`] if there is no other process to catch up from, or a failure of the storage.
-    pub(super) fn mark_set_back(&self, saved: &SavedEnds) -> io::Result<Vec<SetBack>> {
+    pub(super) fn mark_set_back(
+        &self,
+        saved: &SavedEnds,
+    ) -> io::Result<Vec<(PartitionId, SetBack)>> {
         let parts = &self.parts;
         let held = parts.rows.groups()?;
         let mut found = Vec::new();
@@ -74,20 +81,65 @@ impl Groups {
             if self.is_alone(group)? {
                 return Err(io::Error::other(set_back));
             }
-            parts.rows.set_young(group, true)?;
-            found.push(set_back);
+            found.push((group, set_back));
+        }
+        if let Some(proof) = self.mark_store(&held, &found)? {
+            // An only member has no leader to catch up from, so its operator needs the advice too.
+            for group in held {
+                if !self.has_other_members(group)? && found.iter().all(|one| one.0 != group) {
+                    found.push((group, proof.clone()));
+                }
+            }
         }
         Ok(found)
+    }
+
+    /// Marks all replicas as catching up, if one that was `found` proves a rollback of the store.
+    /// Returns that proof.
+    fn mark_store(
+        &self,
+        held: &[PartitionId],
+        found: &[(PartitionId, SetBack)],
+    ) -> io::Result<Option<SetBack>> {
+        let rows = &self.parts.rows;
+        for (witness, proof) in found {
+            // A replica that is catching up proves nothing: it may be new, and the chain that of a
+            // predecessor, or an earlier start has dealt with its rollback.
+            if rows.is_young(*witness)? {
+                continue;
+            }
+            // The witness comes last, so that it is still one if the process ends in between.
+            let others = held.iter().filter(|group| *group != witness);
+            for group in others.chain([witness]) {
+                rows.set_young(*group, true)?;
+            }
+            return Ok(Some(proof.clone()));
+        }
+        Ok(None)
+    }
+
+    /// Has the running followers catch up before they vote again, because the store has gone back.
+    pub(crate) fn doubt_followers(&self) {
+        for group in self.all().iter().filter(|group| group.is_voting_follower()) {
+            tracing::warn!(group = %group.id, "the metadata device has gone back in time; the \
+                replica will not vote until it has caught up");
+            group.lose();
+        }
     }
 
     /// Whether neither a stored replica nor the configuration names another process.
     fn is_alone(&self, group: PartitionId) -> io::Result<bool> {
         let parts = &self.parts;
-        let position = parts.rows.position(group)?;
+        let has_peers = parts.peers.known().iter().any(|id| *id != parts.replica);
+        Ok(!has_peers && !self.has_other_members(group)?)
+    }
+
+    /// Whether a stored replica knows another member of its group.
+    fn has_other_members(&self, group: PartitionId) -> io::Result<bool> {
+        let position = self.parts.rows.position(group)?;
         let position = position.map(|bytes| decode::<Position>(&bytes)).transpose();
         let position = position.map_err(io::Error::other)?.unwrap_or_default();
-        let has_members = position.membership.nodes().count() > 1;
-        Ok(!has_members && parts.peers.known().iter().all(|id| *id == parts.replica))
+        Ok(position.membership.nodes().count() > 1)
     }
 
     /// Whether a stored replica has an entry in its log, or has purged or applied it.
@@ -102,13 +154,25 @@ impl Groups {
 }
 
 impl Group {
-    /// Keeps the replica from serving requests, until it has caught up from a leader.
-    pub(crate) fn mark_set_back(&self, set_back: SetBack) {
+    /// Keeps the replica from serving requests and from voting, until it has caught up from a
+    /// leader. Returns whether that is new.
+    pub(crate) fn mark_set_back(&self, set_back: SetBack) -> bool {
         let error = set_back.to_string();
-        if self.set_back.lock().replace(set_back).is_none() {
+        let mut known = self.set_back.lock();
+        let is_new = known.replace(set_back).is_none();
+        self.eligibility.set_behind(true);
+        drop(known);
+        if is_new {
             tracing::trace!(target: "guard", "saved changes that a replica lacks are kept");
             tracing::error!(error, "a metadata replica has gone back in time");
         }
+        is_new
+    }
+
+    /// Whether the log reaches an index, or did before it was purged.
+    pub(crate) fn has_reached(&self, index: u64) -> bool {
+        let last = self.log.reached(0).last.map_or(0, |last| last.index);
+        last.max(*self.state.applied().borrow()) >= index
     }
 
     /// The error to report while the replica is known to lack saved changes.

@@ -111,6 +111,62 @@ async fn one_replica_of_three_catches_up_before_it_votes() {
     cluster.stop().await;
 }
 
+/// Leaves a replica without a chain that could show its rollback.
+fn remove_chain(drives: &Drives, id: u32, group: PartitionId) {
+    let mut chains = Chain::find(&drives.backups(id), 0).into_iter();
+    let chain = chains.find(|chain| chain.group == group).unwrap();
+    std::fs::remove_dir_all(chain.folder).unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_group_that_has_gone_back_keeps_all_of_its_device_from_voting() {
+    let (mut cluster, bucket, drives) = rolled_back(3, &[1]).await;
+    remove_chain(&drives, 1, PartitionId::ROOT);
+    let root = |cluster: &Cluster| cluster.service(1).group(PartitionId::ROOT).unwrap();
+    revive_with(&mut cluster, &drives, &[1]).await;
+    assert!(root(&cluster).is_young());
+    // The doubt outlasts the process and the proof.
+    cluster.kill(1).await;
+    remove_chain(&drives, 1, PartitionId::new(1));
+    revive_with(&mut cluster, &drives, &[1]).await;
+    assert!(root(&cluster).is_young());
+    revive_with(&mut cluster, &drives, &[2, 3]).await;
+    until("it has caught up", async || root(&cluster).may_vote()).await;
+    has_first(&cluster, bucket, 20).await;
+    cluster.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_replica_that_is_still_catching_up_puts_no_other_in_doubt() {
+    let (mut cluster, _, drives) = rolled_back(3, &[1]).await;
+    remove_chain(&drives, 1, PartitionId::ROOT);
+    revive_with(&mut cluster, &drives, &[1]).await;
+    // As if only the root replica had caught up before the next start.
+    let rows = Arc::clone(&cluster.service(1).groups().parts.rows);
+    rows.set_young(PartitionId::ROOT, false).unwrap();
+    drop(rows);
+    cluster.shut_down(1).await;
+    revive_with(&mut cluster, &drives, &[1]).await;
+    let groups = cluster.service(1).groups().all();
+    let young = Vec::from_iter(groups.into_iter().map(|group| group.is_young()));
+    assert_eq!(young, [false, true]);
+    cluster.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rollback_that_is_proven_late_puts_the_followers_of_the_device_in_doubt() {
+    let (cluster, _) = start(3).await;
+    let leader = cluster.leader(PartitionId::ROOT).await;
+    let groups = Arc::clone(cluster.service(leader % 3 + 1).groups());
+    let root = groups.get(PartitionId::ROOT).unwrap();
+    until("it votes", async || root.may_vote()).await;
+    groups.doubt_followers();
+    assert!(!root.may_vote());
+    until("it has caught up", async || root.may_vote()).await;
+    drop((groups, root));
+    cluster.stop().await;
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_cluster_from_a_snapshot_takes_no_write_and_can_be_restored() {
     let (mut cluster, bucket, mut drives) = rolled_back(3, &[1, 2, 3]).await;
@@ -151,6 +207,7 @@ async fn a_drive_that_appears_after_the_start_keeps_its_changes_and_stops_the_wr
         let round = tokio::task::spawn_blocking(move || recorder.save_changes(&[drive], ROUND));
         assert!(report(&round.await.unwrap().unwrap_err()).contains(ADVICE));
         assert!(is_refused(&cluster, bucket).await);
+        assert!(cluster.service(1).voter(PartitionId::new(1)).await.is_err());
         assert_eq!(contents(&drives), saved);
         cluster.stop().await;
     }
