@@ -131,10 +131,29 @@ pub(crate) fn choose_among(
         drives.push(take_best(&mut candidates, &mut tally, &mut random));
     }
     random.shuffle(&mut drives);
+    isolate_parity(topology, &mut drives, profile.k());
     let mut members: Vec<Option<DriveId>> = drives.into_iter().map(Some).collect();
     members.resize(profile.width(), None);
     let violation = violations(topology, profile, &members).first().copied();
     Ok(Choice { members, violation })
+}
+
+/// Moves drives that share their enclosure with the fewest others to the parity positions, which
+/// begin at `k`, and one per enclosure if possible.
+///
+/// A shortened stripe has one data fragment and all parity (PROTOCOLS 17). Where members must share
+/// enclosures, as during an outage, its fragments then still lie in different ones.
+fn isolate_parity(topology: &Topology, drives: &mut [DriveId], k: usize) {
+    let enclosure = |drive: &DriveId| topology.drives.get(drive).map(|drive| drive.enclosure);
+    for position in (k..drives.len()).rev() {
+        let (rest, parity) = drives.split_at(position + 1);
+        let sharing = |index: &usize| {
+            let is_beside = |other: &&DriveId| enclosure(other) == enclosure(&rest[*index]);
+            [parity, rest].map(|others| others.iter().filter(is_beside).count())
+        };
+        let best = (0..=position).rev().min_by_key(sharing);
+        drives.swap(position, best.unwrap_or(position));
+    }
 }
 
 /// Fills the vacancies of a choice that was made among fewer drives, by the rules of [`choose`].

@@ -315,3 +315,40 @@ fn a_drive_over_its_fill_limit_gets_no_new_volume() {
         );
     }
 }
+
+/// PROTOCOLS 17.
+#[test]
+fn a_shortened_stripe_has_an_enclosure_for_each_fragment_although_members_share_them() {
+    // Each is an enclosure or two short, as during an outage; the last has a vacancy too.
+    for (k, m, shelves) in [
+        (2, 1, vec![2, 2]),
+        (3, 1, vec![2, 2, 2]),
+        (2, 2, vec![2, 2, 2]),
+        (4, 2, vec![4; 5]),
+        (4, 2, vec![4; 4]),
+        (8, 3, vec![4; 7]),
+        (4, 2, vec![2, 2, 1]),
+    ] {
+        let (topology, profile) = (build(&[shelves]), profile(k, m));
+        for seed in 0..100 {
+            let choice = choose(&topology, &Fill::default(), profile, seed).unwrap();
+            let enclosure = |drive: &DriveId| topology.drives[drive].enclosure;
+            let members = Vec::from_iter(present(&choice).iter().map(enclosure));
+            let (data, parity) = members.split_at(profile.k());
+            for one in data {
+                let used = BTreeSet::from_iter(parity.iter().chain([one]));
+                assert_eq!(used.len(), parity.len() + 1, "{k}+{m}: {members:?}");
+            }
+        }
+    }
+}
+
+#[test]
+fn parity_members_share_no_enclosure_where_every_enclosure_has_several_members() {
+    let topology = build(&[vec![4; 3]]);
+    for seed in 0..100 {
+        let choice = choose(&topology, &Fill::default(), profile(4, 2), seed).unwrap();
+        let enclosure = |member: usize| topology.drives[&present(&choice)[member]].enclosure;
+        assert_ne!(enclosure(4), enclosure(5));
+    }
+}

@@ -2,7 +2,7 @@
 //!
 //! The load has keys of its own, because the model allows no acknowledged write to be lost.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -48,11 +48,12 @@ impl Scenario {
             return Ok(());
         }
         self.rest().await?;
+        let cut_off = self.set_one_clock_wrong();
         let writers = join_all(["a", "m", "z"].map(|prefix| self.write_until_refused(prefix)));
         let (changes, struck) = join(writers, self.strike()).await;
         let (time, groups) = struck?;
         let changes = Changes::from_iter(changes.into_iter().flatten());
-        let (first, gone, is_damaged) = self.destroy(&groups)?;
+        let (first, gone, is_damaged) = self.destroy(&groups, cut_off)?;
         self.roll_forward(first).await?;
         let mut hosts = self.hosts();
         hosts.retain(|host| !gone.contains(host));
@@ -99,13 +100,21 @@ impl Scenario {
         changes
     }
 
+    /// Sets the clock of an enclosure ahead, if the plan has that. Returns the enclosure if it is
+    /// thereby cut off, because it takes the certificates of its peers for expired.
+    fn set_one_clock_wrong(&self) -> Option<Host> {
+        if !self.plan.has(Item::WrongClock) || self.plan.profile.1 != 1 {
+            return None;
+        }
+        let host = self.pick(&self.enclosures.borrow());
+        machine::skew(host, 400 * 86_400);
+        self.plan.has(Item::Tls).then_some(host)
+    }
+
     /// Cuts all power, perhaps soon after a split. Returns the time, and the groups.
     async fn strike(&self) -> Result<(SystemTime, Vec<Value>)> {
         let hosts = self.hosts();
         let groups = async {
-            if self.plan.has(Item::WrongClock) && self.plan.profile.1 == 1 {
-                machine::skew(self.pick(&self.enclosures.borrow()), 400 * 86_400);
-            }
             sleep(UNSAVED_MAX + self.between(SECOND..5 * SECOND)).await;
             let groups = ADMIN.list("groups").await?;
             for group in groups.iter().filter(|_| self.plan.has(Item::Split)) {
@@ -127,7 +136,10 @@ impl Scenario {
     /// Removes the stores, takes up to m enclosures away, and damages the files of others. Each
     /// group keeps the files of one replica. Returns the root group's, the enclosures that are
     /// gone, and whether half of those with a group's files are damaged or former replicas.
-    fn destroy(&self, groups: &[Value]) -> Result<(Host, Vec<Host>, bool)> {
+    ///
+    /// An enclosure that was `cut_off` during the load counts towards m: new volumes had to do
+    /// without it, and may have several members in another.
+    fn destroy(&self, groups: &[Value], cut_off: Option<Host>) -> Result<(Host, Vec<Host>, bool)> {
         let mut hosts = self.enclosures.borrow().clone();
         hosts.shuffle(&mut *self.dice());
         let survivor = self.chance(25).then(|| self.pick(&hosts));
@@ -144,7 +156,8 @@ impl Scenario {
                 continue;
             }
             intact.retain(|other| *other != host);
-            if gone.len() < self.plan.profile.1.into() && self.chance(60) {
+            let faulty = BTreeSet::from_iter(gone.iter().copied().chain(cut_off).chain([host]));
+            if faulty.len() <= self.plan.profile.1.into() && self.chance(60) {
                 gone.push(host);
                 continue;
             }
