@@ -50,7 +50,7 @@ use crate::wire::Peers;
 
 use self::election::Eligibility;
 pub(crate) use self::set_back::{SavedEnd, SavedEnds, SetBack};
-use timers::IdleRounds;
+use timers::Silence;
 use transfer::Transfer;
 
 /// The partition created at bootstrap, covering the whole key space.
@@ -113,7 +113,7 @@ pub struct Group {
     heard: AtomicBool,
     /// Set while it is known to lack saved changes.
     set_back: Mutex<Option<SetBack>>,
-    rest: IdleRounds,
+    silence: Silence,
     transfer: Transfer,
     announced: Arc<Announced>,
     /// Locked while a replica that is catching up checks that a leader is current.
@@ -331,7 +331,7 @@ impl Groups {
             eligibility,
             heard: AtomicBool::new(false),
             set_back: Mutex::default(),
-            rest: IdleRounds::default(),
+            silence: Silence::default(),
             transfer: Transfer::default(),
             announced,
             leader_check: Arc::default(),
@@ -445,7 +445,7 @@ impl Group {
         let refused = matches!(answer, AppendResponse::HigherVote(_));
         if !refused {
             self.heard.store(true, Ordering::Relaxed);
-            self.rest.renew();
+            self.silence.end();
         }
         if let Some(heard) = heard.filter(|_| !refused) {
             let applied = *self.state.applied().borrow();
