@@ -505,6 +505,19 @@ impl Call {
         }
     }
 
+    /// The same request without its long poll; `None` if it is no watch.
+    pub(crate) fn without_wait(&self) -> Option<Box<Self>> {
+        let at_once = |query: &WatchQuery| WatchQuery {
+            wait: Duration::ZERO,
+            ..*query
+        };
+        match self {
+            Self::Watch(query) => Some(Box::new(Self::Watch(at_once(query)))),
+            Self::Lease(query, holder) => Some(Box::new(Self::Lease(at_once(query), *holder))),
+            _ => None,
+        }
+    }
+
     /// The name, for metrics and logs.
     pub const fn name(&self) -> &'static str {
         match self {

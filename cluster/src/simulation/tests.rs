@@ -3,8 +3,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use enfilade_placement::PartitionId;
+
 use super::operator::Orders;
+use super::process::host;
 use super::run::{Plan, run, run_with};
+use super::world::{CLIENTS, World};
 
 /// Seeds in `make test-slow`, and in `make soak`.
 const SEEDS: u64 = 100;
@@ -175,6 +179,25 @@ fn a_replica_moves_whatever_write_the_power_goes_at() {
     cut_at_each_write(Orders::OneMove, calm(5));
 }
 
+/// The durations of the requests that began at `from` or later.
+fn waits(trace: &[String], from: Duration) -> Vec<Duration> {
+    let mut asked = BTreeMap::new();
+    let mut waits = Vec::new();
+    for line in trace {
+        let words: Vec<&str> = line.split_whitespace().collect();
+        let [micros, "client", client, "key", ..] = words[..] else {
+            continue;
+        };
+        let now = Duration::from_micros(micros.parse().unwrap());
+        if !words.contains(&"->") {
+            asked.insert(client, now);
+        } else if asked[client] >= from {
+            waits.push(now - asked[client]);
+        }
+    }
+    waits
+}
+
 /// In simulated time, which no busy machine makes longer.
 #[test]
 fn no_request_waits_a_second_for_a_split() {
@@ -188,24 +211,64 @@ fn no_request_waits_a_second_for_a_split() {
         let trace = run_with(plan, seed, &mut |world| {
             ordered = ordered.or(world.is_ordered().then(|| world.sim.elapsed()));
         });
-        let (mut asked, mut waits) = (BTreeMap::new(), Vec::new());
-        for line in &trace {
-            let words: Vec<&str> = line.split_whitespace().collect();
-            let [micros, "client", client, "key", ..] = words[..] else {
-                continue;
-            };
-            let now = Duration::from_micros(micros.parse().unwrap());
-            if !words.contains(&"->") {
-                asked.insert(client, now);
-            } else if asked[client] >= ordered.unwrap() {
-                waits.push(now - asked[client]);
-            }
-        }
+        let waits = waits(&trace, ordered.unwrap());
         let longest = waits.iter().max().unwrap();
         assert!(waits.len() > 50, "seed {seed}: the clients had ended");
         assert!(
             *longest < Duration::from_secs(1),
             "seed {seed}: {longest:?}"
         );
+    }
+}
+
+/// The hosts that a process exchanges messages with.
+fn others(world: &World<'_>, id: u32) -> Vec<String> {
+    let others = world.processes.keys().filter(|other| **other != id);
+    Vec::from_iter(others.map(|other| host(*other)).chain([CLIENTS.to_owned()]))
+}
+
+/// To the others, a frozen process is one whose messages all come late.
+#[test]
+fn no_request_waits_five_seconds_for_a_leader_that_is_killed_or_frozen() {
+    let fails = Duration::from_secs(10);
+    let returns = Duration::from_secs(17);
+    for seed in 0..12 {
+        let processes = if seed % 4 < 2 { 3 } else { 5 };
+        let plan = Plan {
+            replicas: processes,
+            clients: 4,
+            time: Duration::from_secs(13),
+            ..calm(processes)
+        };
+        let freezes = seed % 2 == 0;
+        let mut victim = None;
+        let mut is_back = false;
+        let trace = run_with(plan, seed, &mut |world| match victim {
+            None if world.sim.elapsed() >= fails => {
+                let leader = world.leaders()[&PartitionId::new(1)];
+                victim = Some(leader);
+                if !freezes {
+                    return world.end(leader);
+                }
+                for other in others(world, leader) {
+                    world.sim.hold(host(leader), other);
+                }
+            }
+            Some(leader) if world.sim.elapsed() >= returns && !is_back => {
+                is_back = true;
+                if !freezes {
+                    return world.start(leader);
+                }
+                for other in others(world, leader) {
+                    world.sim.release(host(leader), other);
+                }
+            }
+            _ => {}
+        });
+        let waits = waits(&trace, fails - Duration::from_secs(1));
+        let longest = waits.into_iter().max().unwrap();
+        // No successor may serve before the lease has ended.
+        let expected = Duration::from_secs(2)..Duration::from_secs(5);
+        assert!(expected.contains(&longest), "seed {seed}: {longest:?}");
     }
 }

@@ -11,6 +11,7 @@ mod retry;
 mod root;
 mod route;
 mod search;
+mod successor;
 mod usage;
 mod views;
 mod work;

@@ -8,6 +8,9 @@ use async_trait::async_trait;
 use enfilade_placement::{EnclosureId, PartitionId, RequestId};
 
 use super::hints::Hints;
+use super::in_process::lost;
+use super::route::WATCH_WAIT_MAX;
+use super::successor::{PROBE_INTERVAL, Probes};
 use super::usage::PastShares;
 use super::views::{RoutedView, ViewCache};
 use crate::api::command::{GroupTime, Refusal};
@@ -58,7 +61,7 @@ pub trait Transport: Send + Sync + 'static {
 pub struct ClientSettings {
     /// Timeout of one API call, including all retries.
     pub total: Duration,
-    /// Timeout of one attempt. Keep it short to fail over quickly from a paused leader.
+    /// Timeout of one attempt. It ends earlier if another replica takes its group over.
     pub attempt: Duration,
     /// Initial backoff between attempts; it doubles up to `pause_max`.
     pub pause: Duration,
@@ -88,6 +91,7 @@ pub struct Client<T> {
     pub(super) views: ViewCache,
     pub(super) past_shares: Mutex<PastShares>,
     leaders: Hints<EnclosureId>,
+    pub(super) probes: Probes,
     times: Hints<(GroupTime, Duration)>,
 }
 
@@ -113,6 +117,7 @@ impl<T: Transport> Client<T> {
             views: ViewCache::default(),
             past_shares: Mutex::default(),
             leaders: Hints::default(),
+            probes: Probes::default(),
             times: Hints::default(),
         }
     }
@@ -137,6 +142,9 @@ impl<T: Transport> Client<T> {
     /// times out. The caller handles stale routes.
     pub(super) async fn perform(&self, call: &Call, effort: &mut RetryState) -> Result<Answer> {
         let group = call.group().unwrap_or(PartitionId::ROOT);
+        // A long poll does not wait again after a failure: its caller's view is getting old.
+        let repeated = call.without_wait();
+        let mut call = call;
         loop {
             let Some((replica, hinted)) = self.next_replica(group, effort) else {
                 return Err(MetadataError::Unavailable(
@@ -148,13 +156,25 @@ impl<T: Transport> Client<T> {
                 Some(check) => self.transport.call_unless(replica, call, limit, check),
                 None => self.transport.call(replica, call, limit),
             };
-            let error = match attempt.await {
+            let began = self.env.clock.now();
+            let replaced = async {
+                let patience = PROBE_INTERVAL + call.wait().min(WATCH_WAIT_MAX);
+                self.env.clock.sleep(patience).await;
+                Box::pin(self.successor(group, replica, began)).await
+            };
+            let result = tokio::select! {
+                biased;
+                result = attempt => result,
+                _ = replaced => Err(lost(call, "the leader changed")),
+            };
+            let error = match result {
                 Ok(answer) => {
                     self.leaders.set(group, Some(replica));
                     return Ok(answer);
                 }
                 Err(error) => error,
             };
+            call = repeated.as_deref().unwrap_or(call);
             if matches!(error, MetadataError::UnknownOutcome(_)) {
                 effort.uncertain = Some(error.clone());
             }
@@ -168,7 +188,13 @@ impl<T: Transport> Client<T> {
             if hinted {
                 self.leaders.set(group, None);
             }
-            self.pause(effort, error).await?;
+            // The backoff ends once a new leader is known; at once if that ended the attempt.
+            let successor = Box::pin(self.successor(group, replica, began));
+            tokio::select! {
+                biased;
+                paused = self.pause(effort, error) => paused?,
+                leader = successor => self.leaders.set(group, Some(leader)),
+            }
         }
     }
 
@@ -234,14 +260,22 @@ impl<T: Transport> Client<T> {
         }
         let mut replicas = self.transport.replicas();
         // Try the group's known members first. The others may still know its leader.
-        if let Some(view) = self.known_view() {
-            let (placed, _) = view.placed(group);
-            let before = view.replicas_of(group);
-            replicas.sort_by_key(|id| !placed.contains(id) && !before.contains(id));
-        }
+        let members = self.members(group);
+        replicas.sort_by_key(|id| !members.contains(id));
         let replica = replicas.get(effort.turn % replicas.len().max(1)).copied()?;
         effort.turn += 1;
         Some((replica, false))
+    }
+
+    /// The present and future replicas of a group; without a view, all processes.
+    pub(super) fn members(&self, group: PartitionId) -> Vec<EnclosureId> {
+        let mut replicas = self.transport.replicas();
+        if let Some(view) = self.known_view() {
+            let (placed, _) = view.placed(group);
+            let before = view.replicas_of(group);
+            replicas.retain(|id| placed.contains(id) || before.contains(id));
+        }
+        replicas
     }
 
     /// Caches the leader that a redirect names. Returns whether to retry without backoff.

@@ -21,10 +21,9 @@ use crate::partition::DEADLINE_MS;
 /// than the monotonic clock (PROTOCOLS 3).
 const TIME_KEPT: Duration = Duration::from_secs(180);
 
-/// Maximum long-poll time of one watch attempt. Together with the attempt timeout it bounds the
-/// wait for a paused leader, and thus the staleness of a gateway's view after a failover (PROTOCOLS
-/// 6).
-const WATCH_WAIT_MAX: Duration = Duration::from_secs(2);
+/// Maximum long-poll time of one watch attempt. Only after it does a client look for the successor
+/// of a paused leader, so it must be shorter than an election (PROTOCOLS 6).
+pub(super) const WATCH_WAIT_MAX: Duration = Duration::from_secs(2);
 
 impl<T: Transport> Client<T> {
     /// Returns the cached root view, fetching one if there is none.
