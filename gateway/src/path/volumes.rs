@@ -205,6 +205,22 @@ impl Volumes {
         self.table(&self.view.root()).is_usable(volume)
     }
 
+    /// Waits until root has taken a volume out of service, and another of its kind is usable.
+    pub(crate) async fn until_replaced(&self, volume: &Volume) {
+        let mut changes = self.view.changes();
+        loop {
+            let root = Arc::clone(&changes.borrow_and_update());
+            let state = root.volumes.get(&volume.id).map(|known| known.state);
+            if state != Some(VolumeState::Open) && self.pick(&root, volume.kind()).is_some() {
+                return;
+            }
+            drop(root);
+            if changes.changed().await.is_err() {
+                return std::future::pending().await;
+            }
+        }
+    }
+
     /// Counts bytes as in flight to the members of a volume.
     pub fn begin(self: &Arc<Self>, volume: &Volume, bytes_per_member: u64) -> Load {
         let table = self.table(&self.view.root());

@@ -27,6 +27,7 @@ pub(super) async fn beat(context: Arc<Context>) {
         if round.is_multiple_of(context.stretch().into()) {
             measure_shards(&context);
         }
+        let began = context.now();
         let isolated = context.isolation().is_some();
         if !(isolated && was_isolated) {
             let mut beat = compose(&context);
@@ -35,7 +36,10 @@ pub(super) async fn beat(context: Arc<Context>) {
             context.unless_stopped(sent).await;
         }
         was_isolated = isolated;
-        if !context.pause(interval).await {
+        // A new root leader opens no volume before it has all heartbeats, so one that has timed out
+        // during the election is followed by the next at once.
+        let spent = context.now().saturating_sub(began);
+        if !context.pause(interval.saturating_sub(spent)).await {
             // Remove the drive metrics: the process may outlive this node.
             context
                 .conditions()

@@ -68,9 +68,9 @@ impl HeartbeatTable {
         answer
     }
 
-    /// Discards all heartbeats. Those received in an earlier term are stale.
-    pub fn clear(&self) {
-        self.latest.lock().clear();
+    /// Discards all live sizes, and the heartbeats from before `time`, which are stale.
+    pub fn clear_before(&self, time: Duration) {
+        self.latest.lock().retain(|_, (heard, _)| *heard >= time);
         *self.sizes.lock() = LiveSizes::default();
     }
 }

@@ -238,8 +238,11 @@ impl ControlLoop {
                 },
             );
             if group.id == PartitionId::ROOT {
-                service.0.beats.clear();
-                self.volumes = VolumeController::default();
+                // Nodes find a new leader sooner than this loop notices the election.
+                let elected = now.saturating_sub(2 * service.0.settings.keeper.period);
+                service.0.beats.clear_before(elected);
+                let silent = group.silent_leader().and_then(|id| u32::try_from(id).ok());
+                self.volumes = VolumeController::succeeding(silent.map(EnclosureId::new));
                 self.moves = MoveScheduler::default();
                 self.buckets = BucketChanges::default();
                 self.replicas_leave = None;
@@ -389,7 +392,8 @@ impl ControlLoop {
         let now = service.0.env.clock.now();
         // Until an operator ends a recovery, only replicas are managed (PROTOCOLS 9).
         let recovers = view.is_recovering();
-        if now.saturating_sub(self.volumes_at) >= service.0.settings.keeper.volumes {
+        let is_due = now.saturating_sub(self.volumes_at) >= service.0.settings.keeper.volumes;
+        if is_due || self.volumes.is_taking_over(now) {
             self.volumes_at = now;
             let beats = service.0.beats.all();
             let seed = service.0.env.random.next_u64();

@@ -41,6 +41,8 @@ pub(crate) struct Underfilled<'a> {
 pub(crate) struct VolumeController {
     since: Option<Duration>,
     settled: bool,
+    /// The former leader, if its silence caused the election. It is not waited for again.
+    predecessor: Option<EnclosureId>,
     /// When each volume was first seen suspended; `None` if that predates this leadership.
     suspended: BTreeMap<VolumeId, Option<Duration>>,
     /// Sealed volumes whose reopening was attempted. Each gets one attempt per epoch.
@@ -63,6 +65,21 @@ struct KindState {
 }
 
 impl VolumeController {
+    /// The state of a new leader, with the former one if that has gone silent.
+    pub(super) fn succeeding(predecessor: Option<EnclosureId>) -> Self {
+        Self {
+            predecessor,
+            ..Self::default()
+        }
+    }
+
+    /// Whether the former leader has just failed. Writers may then have waited through the election
+    /// for volumes without its enclosure, so the controller runs as often as it can.
+    pub(super) fn is_taking_over(&self, now: Duration) -> bool {
+        let is_recent = |since| now.saturating_sub(since) < SETTLE;
+        self.predecessor.is_some() && self.since.is_some_and(is_recent)
+    }
+
     /// Returns the commands that open, suspend, resume and seal the volumes of all classes.
     pub(crate) fn keep(
         &mut self,
@@ -77,7 +94,9 @@ impl VolumeController {
         let since = *self.since.get_or_insert(now);
         let enclosures = view.topology.enclosures.values();
         let mut up = enclosures.filter(|one| one.state == EnclosureState::Up);
-        self.settled = now.saturating_sub(since) >= SETTLE || up.all(|e| beats.contains_key(&e.id));
+        let failed = self.predecessor.filter(|id| !beats.contains_key(id));
+        self.settled = now.saturating_sub(since) >= SETTLE
+            || up.all(|one| beats.contains_key(&one.id) || failed == Some(one.id));
         // Volumes suspended before this leadership wait only for their members: no writer has
         // reported a failure since, and after a full restart there is nothing else to write to.
         let waited = |at: &Option<Duration>| match at {
@@ -85,7 +104,9 @@ impl VolumeController {
             None => now.saturating_sub(since) + settings.suspended_min,
         };
         let suspended = self.suspended.iter().map(|(id, at)| (*id, waited(at)));
-        let (suspended, silent) = (suspended.collect(), silent(view, beats, since, now));
+        let suspended = suspended.collect();
+        let mut silent = silent(view, beats, since, now);
+        silent.extend(failed);
         let mut reopenable = underfilled.volumes.to_vec();
         self.attached.see(&view.topology, now);
         reopenable.retain(|volume| {

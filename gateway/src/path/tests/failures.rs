@@ -121,6 +121,37 @@ async fn a_member_that_is_late_does_not_hold_a_write_for_long() {
     );
 }
 
+/// PROTOCOLS 14.
+#[tokio::test(start_paused = true)]
+async fn a_late_append_moves_on_once_its_volume_is_suspended_and_has_a_substitute() {
+    let change = |s: &mut PathSettings| {
+        s.append_deadline = Duration::from_secs(3600);
+        s.append_deadline_min = Duration::from_millis(40);
+    };
+    let cluster = Cluster::bare(profile("2+1"), 6, change).await;
+    let frozen = cluster.open(0, &[]).await;
+    cluster.view.refresh().await.unwrap();
+    // Earlier timeouts have raised the deadline.
+    (cluster.path.inner.appends).observe(Duration::from_secs(36_000));
+    cluster.nodes.at(1).delay(Duration::from_secs(7200));
+    let bytes = noise(200_000, 2);
+    let replace = async {
+        tokio::time::sleep(Duration::from_millis(50)).await;
+        let suspend = RootCommand::SuspendVolume {
+            volume: frozen.id,
+            epoch: frozen.epoch,
+        };
+        cluster.root(suspend).await;
+        tokio::time::sleep(Duration::from_millis(50)).await;
+        assert_eq!(cluster.path.metrics().extents_ended.get(), 0);
+        cluster.open(3, &[]).await
+    };
+    let write = tokio::time::timeout(Duration::from_secs(60), cluster.write(&bytes, 50_000));
+    let (written, substitute) = tokio::join!(write, replace);
+    let written = written.expect("the append waits for its deadline").unwrap();
+    assert_eq!(cluster.volume_of(&written.blob).await.id, substitute.id);
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_busy_member_is_waited_for() {
     let cluster = Cluster::start(profile("2+1"), 3, |_| {}).await;

@@ -19,6 +19,9 @@ use crate::path::{Inner, within};
 /// The initial backoff for a busy member; it doubles with each retry.
 const BUSY_PAUSE: Duration = Duration::from_millis(10);
 
+/// An append is late after the shortest deadline divided by this: half a second by default.
+const LATE_PARTS: u32 = 4;
+
 /// The reason that an append failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("append to volume member {member} failed: {error}")]
@@ -32,6 +35,15 @@ pub(crate) struct AppendFailure {
 }
 
 impl AppendFailure {
+    /// The failure of a volume that takes no appends, through no fault of a particular member.
+    const fn closed(volume: &Volume) -> Self {
+        Self {
+            member: 0,
+            drive: None,
+            error: ShardError::NotOpen(volume.id),
+        }
+    }
+
     /// Classifies the failure for volume selection.
     pub(super) fn fault(&self) -> Fault {
         match self.error {
@@ -44,21 +56,42 @@ impl AppendFailure {
 
 /// Appends a run to all non-vacant members of a volume. `Ok` means that all have synced it and that
 /// they meet the acknowledgement floor. The first failure cancels the remaining appends.
+///
+/// A late append does not wait for its deadline once root has replaced the volume. The deadline
+/// grows with every timeout, so a frozen node would hold each further attempt for longer.
 pub(super) async fn append_run(
     inner: Arc<Inner>,
     run: Arc<Run>,
     volume: Arc<Volume>,
     owner: Owner,
+    turn: Option<Turn>,
+) -> Result<(), AppendFailure> {
+    let replaced = async {
+        let late = inner.settings.append_deadline_min / LATE_PARTS;
+        inner.env.clock.sleep(late).await;
+        inner.volumes.until_replaced(&volume).await;
+    };
+    tokio::select! {
+        biased;
+        result = append_members(&inner, &run, &volume, owner, turn) => result,
+        () = replaced => Err(AppendFailure::closed(&volume)),
+    }
+}
+
+async fn append_members(
+    inner: &Inner,
+    run: &Run,
+    volume: &Volume,
+    owner: Owner,
     mut turn: Option<Turn>,
 ) -> Result<(), AppendFailure> {
     let marks = inner.marks.take(volume.id);
-    let _load = inner.volumes.begin(&volume, run.member_bytes());
+    let _load = inner.volumes.begin(volume, run.member_bytes());
     let mut appends = FuturesUnordered::new();
     for (member, headers, fragments) in run.members() {
         let Some(drive) = volume.members.get(member).copied().flatten() else {
             continue;
         };
-        let (inner, volume, run) = (&inner, &volume, &run);
         let (owner, marks) = (owner.clone(), marks.clone());
         appends.push(async move {
             let header = Header {
@@ -77,12 +110,7 @@ pub(super) async fn append_run(
     }
     let present = appends.len();
     if present < run.shape.ack_floor() {
-        let error = ShardError::NotOpen(volume.id);
-        return Err(AppendFailure {
-            member: 0,
-            drive: None,
-            error,
-        });
+        return Err(AppendFailure::closed(volume));
     }
     let mut next = appends.next().await;
     while let Some(result) = next {

@@ -19,6 +19,8 @@ struct Model {
     seconds: u64,
     /// The shards that every enclosure reports.
     shards: Vec<ShardHeartbeat>,
+    /// An enclosure that sends no heartbeats.
+    frozen: Option<EnclosureId>,
 }
 
 impl Model {
@@ -38,6 +40,7 @@ impl Model {
             created: 0,
             seconds: 0,
             shards: Vec::new(),
+            frozen: None,
         };
         model.resize(enclosures, drives);
         model
@@ -68,7 +71,9 @@ impl Model {
             };
             (*id, (now, beat))
         };
-        let beats = self.view.topology.enclosures.keys().map(beat).collect();
+        let enclosures = self.view.topology.enclosures.keys();
+        let heard = enclosures.filter(|id| Some(**id) != self.frozen);
+        let beats = heard.map(beat).collect();
         let mut large_kinds = Vec::from_iter(self.catalog.kinds());
         large_kinds.retain(|_| self.table_is_large);
         let underfilled = Underfilled {
@@ -186,6 +191,27 @@ fn a_new_leader_covers_the_drives_of_a_cluster_with_four_open_volumes() {
     model.controller = VolumeController::default();
     model.run(10);
     assert_eq!((model.shape(), model.sealed.len()), ((8, 1, 1), 3));
+}
+
+#[test]
+fn a_new_leader_replaces_the_volumes_of_its_silent_predecessor_at_once() {
+    for has_seen_it_fail in [true, false] {
+        let mut model = Model::new(6, 4, AUTOMATIC_OPEN_VOLUMES);
+        model.frozen = model.view.topology.enclosures.keys().next().copied();
+        let predecessor = model.frozen.filter(|_| has_seen_it_fail);
+        model.controller = VolumeController::succeeding(predecessor);
+        let first = model.open().next().unwrap();
+        let volume = first.id;
+        let epoch = first.epoch;
+        model.apply(RootCommand::SuspendVolume { volume, epoch });
+        model.run(1);
+        let is_frozen =
+            |(_, drive)| Some(model.view.topology.drives[&drive].enclosure) == model.frozen;
+        let usable = model
+            .open()
+            .filter(|volume| !volume.present().any(is_frozen));
+        assert_eq!(usable.count() > 0, has_seen_it_fail);
+    }
 }
 
 #[test]
