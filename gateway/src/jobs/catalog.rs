@@ -6,12 +6,12 @@ use enfilade_core::api::document::{Document, DocumentEdit, DocumentKey, Document
 use enfilade_core::api::root::{RootCommand, RootOutcome, RootRefusal};
 use enfilade_core::api::work::{JobId, Queue, TaskOp, WorkStatus};
 use enfilade_core::env::Env;
-use enfilade_placement::RequestId;
+use enfilade_placement::{BucketId, RequestId};
 use serde::{Deserialize, Serialize};
 
 use super::spec::SUBMITTED_END;
 use super::state::TaskState;
-use super::{Bill, Costs, JobError, JobSpec, Progress, aside, slices};
+use super::{Bill, Costs, JobError, JobSpec, Progress, aside, changes, slices};
 use crate::path::watermarks::{WATERMARKS, spill_revision};
 use crate::store::Store;
 use crate::store::config::BucketConfig as _;
@@ -85,6 +85,8 @@ pub(super) struct Job {
     /// For a standing scan, the newest revision among the documents that it executes. For a queue,
     /// that of the latest request to retry its entries.
     pub(super) rules: u64,
+    /// The revisions of those documents, if they belong to buckets.
+    pub(super) bucket_rules: Vec<(BucketId, u64)>,
     pub(super) record: JobRecord,
 }
 
@@ -104,6 +106,7 @@ impl Job {
             id,
             revision: 0,
             rules: 0,
+            bucket_rules: Vec::new(),
             record,
         }
     }
@@ -114,6 +117,7 @@ impl Job {
             id: JobId(u64::from_str_radix(name, 16).ok()?),
             revision: document.revision,
             rules: 0,
+            bucket_rules: Vec::new(),
             record: serde_json::from_slice(&document.body).ok()?,
         })
     }
@@ -225,7 +229,11 @@ pub(super) fn all(documents: &Documents) -> Vec<Job> {
         if let Some(id) = spec.standing_id() {
             let stored = paused.iter().find(|job| job.id == id).cloned();
             let job = stored.unwrap_or_else(|| Job::new(id, spec, 0));
-            jobs.push(Job { rules, ..job });
+            jobs.push(Job {
+                rules,
+                bucket_rules: changes::revisions(&job.record.spec, documents),
+                ..job
+            });
         }
     }
     // A pause outlasts the rules, so that it stays visible and applies to new ones.

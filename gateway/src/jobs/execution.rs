@@ -13,6 +13,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::batch::Batches;
 use super::catalog::{self, Job};
+use super::changes;
 use super::room::Rooms;
 use super::runner::Shared;
 use super::schedule::{self, Claim};
@@ -114,14 +115,23 @@ async fn acquire(
     state.forfeit_ceiling();
     state.promised = 0;
     let known_rules = previous.as_ref().unwrap_or(&state).rules;
-    if let Some(TaskState { progress, .. }) = previous {
-        state.progress = progress.of_next_pass();
+    match previous {
+        Some(pass) if changes::extends_pass(&shared.store, &job.record.spec, &pass, &status) => {
+            state.changed_after = Some(pass.rules);
+            state.began_ms = pass.began_ms;
+            state.progress = pass.progress;
+        }
+        Some(pass) => state.progress = pass.progress.of_next_pass(),
+        None => {}
     }
     let is_slice = claim.id != job.id && slices::job_of(claim.id) == job.id;
     if is_slice {
         state.end = state.end.or_else(|| slices::implied_end(&status, row));
     } else if cursor.is_none() {
-        (state.began_ms, state.rules) = (status.wall_ms, job.rules);
+        state.rules = job.rules;
+        if state.changed_after.is_none() {
+            state.began_ms = status.wall_ms;
+        }
     }
     Ok(TaskContext {
         shared: Arc::clone(shared),

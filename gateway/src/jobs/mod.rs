@@ -10,6 +10,7 @@ mod aside;
 mod batch;
 mod bill;
 mod catalog;
+mod changes;
 mod drain;
 mod error;
 mod execution;

@@ -327,14 +327,13 @@ impl<'a> Pages<'a> {
                 limit: env::page(PAGE),
                 inline_min: self.inline_min,
             };
-            // An in-process client may never yield, and the lease is renewed on this task.
-            tokio::task::yield_now().await;
-            self.task.pace(0).await;
-            let work = self.task.store().metadata.work();
-            let mut page = work.scan(self.task.partition, query).await?;
+            let mut page = self.request(query).await?;
             match &page.next {
                 Some(next) => self.after = Some(next.clone()),
                 None => self.rest = later,
+            }
+            if page.versions.is_empty() && page.next.is_none() {
+                self.skip_empty_prefixes(bucket.id).await?;
             }
             if let Some(end) = &self.end {
                 let is_within = |key: &String| (bucket.id, key) < (end.bucket, &end.key);
@@ -348,6 +347,44 @@ impl<'a> Pages<'a> {
             return Ok(Some((bucket, page)));
         }
         Ok(None)
+    }
+
+    async fn request(&self, query: ScanQuery) -> Result<ScanPage, JobError> {
+        // An in-process client may never yield, and the lease is renewed on this task.
+        tokio::task::yield_now().await;
+        self.task.pace(0).await;
+        let work = self.task.store().metadata.work();
+        Ok(work.scan(self.task.partition, query).await?)
+    }
+
+    /// Seeks the next key of a bucket, and passes all the prefixes before it. A range without keys
+    /// then costs one request, however many rules lie in it.
+    async fn skip_empty_prefixes(&mut self, bucket: BucketId) -> Result<(), JobError> {
+        while let [(_, first), (of_second, _), ..] = self.rest
+            && of_second.id == bucket
+        {
+            let query = ScanQuery {
+                bucket,
+                prefix: String::new(),
+                after: Some(ScanCursor::before(bucket, first)),
+                limit: 1,
+                inline_min: self.inline_min,
+            };
+            let page = self.request(query).await?;
+            // A page without versions may end within a run of tombstones.
+            let key = page.versions.first().map(|version| &version.key);
+            let key = key.or(page.next.as_ref().map(|next| &next.key));
+            let begins = |prefix: &String| key.is_some_and(|key| key.starts_with(prefix));
+            let is_empty = |(of, prefix): &(Bucket, String)| {
+                of.id == bucket && key.is_none_or(|key| prefix < key) && !begins(prefix)
+            };
+            let empty = self.rest.partition_point(is_empty);
+            self.rest = &self.rest[empty..];
+            if empty == 0 || self.rest.first().is_some_and(|(_, next)| begins(next)) {
+                break;
+            }
+        }
+        Ok(())
     }
 
     async fn survey(

@@ -9,7 +9,7 @@ use enfilade_placement::PartitionId;
 use super::aside::{Aside, first_untried};
 use super::catalog::Job;
 use super::state::{BACKOFF_MAX, TaskState, WAIT_MAX};
-use super::{JobSpec, JobState, Shape, slices};
+use super::{JobSpec, JobState, Shape, changes, slices};
 
 /// The number of passes of a standing scan per day.
 const PASSES_PER_DAY: u32 = 24;
@@ -159,11 +159,10 @@ pub(super) fn rest(
 /// The time until a standing scan whose task is done begins its next pass.
 fn until_next_pass(job: &Job, task: &Task, timing: Timing, partition: &WorkStatus) -> Duration {
     let state = TaskState::of(task);
-    if state.rules < job.rules {
+    if changes::are_pending(job, state.rules, partition) {
         return Duration::ZERO;
     }
-    // The difference also covers a pass that began before the clock was set back.
-    let elapsed = Duration::from_millis(partition.wall_ms.abs_diff(state.began_ms));
+    let elapsed = state.age(partition.wall_ms);
     period(&job.record.spec, timing.day, timing.tight).saturating_sub(elapsed)
 }
 

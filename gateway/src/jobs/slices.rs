@@ -137,6 +137,7 @@ impl TaskContext {
                 checkpoint: own.state.checkpoint.clone(),
                 began_ms: own.state.began_ms,
                 rules: own.state.rules,
+                changed_after: own.state.changed_after,
                 released: fence + 1,
                 end: Some(end.clone()),
                 ..TaskState::default()

@@ -168,8 +168,11 @@ pub(super) struct TaskState {
     pub(super) retry_at_ms: u64,
     /// The Unix time at which a standing job began its pass.
     pub(super) began_ms: u64,
-    /// The revision of the rules when that pass began.
+    /// The revision of the rules when that pass began, or was last extended.
     pub(super) rules: u64,
+    /// Limits the extension of a pass to buckets whose rules have a later revision (level 5).
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) changed_after: Option<u64>,
     /// The fence of the last holder that gave up its lease.
     pub(super) released: u64,
     /// The versions of a scan whose restore at the provider had not finished in the last attempt.
@@ -231,6 +234,11 @@ impl TaskState {
         }
     }
 
+    /// The time since its pass began. It also grows when the clock is set back.
+    pub(super) const fn age(&self, now_ms: u64) -> Duration {
+        Duration::from_millis(now_ms.abs_diff(self.began_ms))
+    }
+
     /// The part of the job's budget that is gone.
     pub(super) const fn used(&self) -> u128 {
         self.spent.committed().saturating_add(self.forfeited)
@@ -275,6 +283,19 @@ mod tests {
         state.progress.notes = (0..100).map(long).collect();
         state.back_off(&long(0), u64::MAX / 2);
         assert!(state.encode().len() <= 32 << 10);
+    }
+
+    #[test]
+    fn only_the_extension_of_a_pass_stores_its_revision() {
+        let json = |changed_after| {
+            let state = TaskState {
+                changed_after,
+                ..TaskState::default()
+            };
+            String::from_utf8(state.encode().to_vec()).unwrap()
+        };
+        assert!(json(Some(7)).contains(r#""changed_after":7"#));
+        assert!(!json(None).contains("changed_after"));
     }
 
     #[test]

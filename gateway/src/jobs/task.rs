@@ -23,7 +23,7 @@ use super::room::Rooms;
 use super::runner::Shared;
 use super::spending::Spending;
 use super::state::{CHECKPOINT_MAX, TaskState};
-use super::{JobError, JobSpec, Progress, Shape};
+use super::{JobError, JobSpec, Progress, Shape, changes};
 use crate::jobs::extractor::Extractor;
 use crate::store::remotes::Remote;
 use crate::store::targets::Targets;
@@ -226,12 +226,21 @@ impl TaskContext {
         revision > self.known_rules
     }
 
-    /// Whether the task's partition holds keys of the bucket.
+    /// Whether the task must look at a bucket: its partition holds keys of it, and the task does
+    /// not only follow a change to the rules of others.
     pub(crate) fn covers(&self, bucket: &Bucket) -> bool {
-        let (first, (start, end)) = (RowPrefix::of_bucket(bucket.id), &self.range);
-        let after = first.after();
-        end.as_ref().is_none_or(|end| first < *end)
-            && after.is_none_or(|after| start.as_bytes() < after.as_slice())
+        let (start, end) = &self.range;
+        let changed_after = self.position.lock().state.changed_after;
+        let has_changed = |known| {
+            let documents = self.store().view.documents();
+            changes::has_changed(self.spec(), &documents, bucket.id, known)
+        };
+        changes::overlaps(start, end.as_ref(), bucket.id) && changed_after.is_none_or(has_changed)
+    }
+
+    /// Whether the task only follows a change to the rules of some buckets.
+    pub(crate) fn follows_change(&self) -> bool {
+        self.position.lock().state.changed_after.is_some()
     }
 
     /// Whether a row lies before, within or after the task's partition.

@@ -35,6 +35,7 @@ mod reencode;
 mod replication;
 mod requests;
 mod rollback;
+mod rule_changes;
 mod search;
 mod select;
 mod signatures;

@@ -1,6 +1,7 @@
 use enfilade_core::api::key::RowPrefix;
 use enfilade_core::api::residency::RemoteId;
 use enfilade_core::api::work::QueueStatus;
+use enfilade_placement::BucketId;
 
 use super::*;
 use crate::store::rules::REAL_DAY;
@@ -98,6 +99,36 @@ fn a_standing_scan_repeats_hourly_and_when_its_rules_change() {
         passed(3, 0, 8),
     ];
     assert_eq!(claimed(&job, Shape::Scan, &all), [2, 3]);
+}
+
+#[test]
+fn a_change_of_a_bucket_is_due_only_in_its_partitions() {
+    let [unchanged, changed] = [1, 2].map(BucketId::new);
+    let job = Job {
+        rules: 9,
+        bucket_rules: vec![(unchanged, 8), (changed, 9)],
+        ..standing(JobSpec::Lifecycle)
+    };
+    let state = TaskState {
+        began_ms: NOW,
+        rules: 8,
+        ..TaskState::default()
+    };
+    let starts = [
+        RowPrefix::default(),
+        RowPrefix::of_keys_from(unchanged, "m"),
+        RowPrefix::of_keys_from(changed, "m"),
+        RowPrefix::of_bucket(BucketId::new(3)),
+    ];
+    let passed = |index: usize| WorkStatus {
+        start: starts[index].clone(),
+        end: starts.get(index + 1).cloned(),
+        ..partition(index as u32 + 1, vec![task(&job, true, 0, &state)], vec![])
+    };
+    assert_eq!(
+        claimed(&job, Shape::Scan, &[0, 1, 2, 3].map(passed)),
+        [2, 3]
+    );
 }
 
 #[test]

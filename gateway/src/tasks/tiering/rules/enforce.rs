@@ -56,7 +56,7 @@ impl Handler for StandingPass {
             return Ok(());
         }
         staging::abort_abandoned(task, calendar(task)).await?;
-        if task.locate(&RowPrefix::from_bytes(Vec::new())).is_eq() {
+        if task.locate(&RowPrefix::from_bytes(Vec::new())).is_eq() && !task.follows_change() {
             refresh_descriptions(task.store()).await;
         }
         Ok(())
