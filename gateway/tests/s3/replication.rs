@@ -296,6 +296,34 @@ async fn deletes_are_replicated_only_on_request() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_delete_marker_erases_a_replica_only_under_a_rule_with_permanent_deletes() {
+    for is_suspended in [false, true] {
+        let (here, there) = sites([true, is_suspended]).await;
+        if is_suspended {
+            let xml = "<VersioningConfiguration><Status>Suspended</Status>\
+                       </VersioningConfiguration>";
+            let suspend = there.call("PUT", "").query("versioning", "");
+            there.ok(suspend.body(xml)).await;
+        }
+        let read = async || there.client.send(there.call("GET", "k")).await;
+        here.replicate(MARKERS).await;
+        here.put("k", "1").await;
+        here.ok(here.call("DELETE", "k")).await;
+        let job = here.drain().await;
+        assert_eq!((job.skipped, job.failed), (1, 0));
+        assert!(job.notes[0].contains("--permanent-deletes"), "{job:#?}");
+        here.backfill(true, false).await;
+        here.drain().await;
+        assert_eq!(read().await.expect(200).text(), "1");
+
+        here.replicate(&[MARKERS, DELETES].concat()).await;
+        here.backfill(false, false).await;
+        here.drain().await;
+        read().await.expect(404);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_unversioned_delete_spares_the_objects_of_others() {
     let (here, there) = sites([false; 2]).await;
     here.replicate(DELETES).await;

@@ -19,7 +19,7 @@ use http::HeaderMap;
 use super::destination::{Current, Destination, Replica};
 use super::local::LocalKey;
 use super::queue::refused;
-use super::refusal::{RETURNED, SUPERSEDED};
+use super::refusal::{RETURNED, SUPERSEDED, WOULD_ERASE};
 use super::{rule_for, state_of, upload};
 use crate::jobs::{JobError, TaskContext};
 use crate::store::AMENDMENTS_MAX;
@@ -54,6 +54,7 @@ fn is_moot(cause: &str, record: &ObjectRecord, intent: Intent) -> bool {
     match cause {
         SUPERSEDED => intent != Intent::Written || is_replica(record),
         RETURNED => is_replica(record) && intent != Intent::Recheck,
+        WOULD_ERASE => true,
         _ => false,
     }
 }
@@ -247,6 +248,12 @@ impl<'a> Delivery<'a> {
                 return Err(JobError::Failed(SUPERSEDED.to_owned()));
             }
             _ => {}
+        }
+        if let Some(current) = current.filter(|_| is_marker && !rule.permanent_deletes)
+            && !self.destination.survives_delete(&current.top).await?
+        {
+            tracing::trace!(target: "guard", "a replica without versioning is kept");
+            return Err(JobError::Failed(WOULD_ERASE.to_owned()));
         }
         let marks = origin::marks_of(record, &origin, next.as_ref(), intent);
         self.send_again(newer.as_ref()).await?;

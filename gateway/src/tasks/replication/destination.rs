@@ -278,6 +278,19 @@ impl<'a> Destination<'a> {
         self.checked(self.client.is_versioned().await)
     }
 
+    /// Whether a delete of the key only hides its `current` version, and erases no other. While
+    /// versioning is suspended, or MinIO excludes the key from it, the null version is erased.
+    pub(super) async fn survives_delete(&self, current: &Replica) -> Result<bool, JobError> {
+        let document = match self.client.bucket_subresource("versioning").await {
+            Err(error) if refusal::lacks_feature(&error) => return Ok(false),
+            result => self.checked(result)?,
+        };
+        let text = String::from_utf8_lossy(&document);
+        let excludes = text.contains("<ExcludedPrefixes>") || text.contains("<ExcludeFolders>true");
+        let has_id = current.version.as_deref().is_some_and(|id| id != "null");
+        Ok(text.contains("Status>Enabled<") && (has_id || !excludes))
+    }
+
     /// The versions whose origin matches. A lost response may have left more than one.
     pub(super) async fn replicas(
         &mut self,

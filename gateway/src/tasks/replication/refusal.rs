@@ -12,6 +12,10 @@ pub(super) const SUPERSEDED: &str = "the destination has a newer version of the 
 pub(super) const RETURNED: &str =
     "the version came from the destination; only `backfill --recheck` sends it back";
 
+/// The cause of a delete marker that would erase data instead of hiding it.
+pub(super) const WOULD_ERASE: &str = "a delete marker would erase the replica, because the \
+    destination's versioning is not enabled; enable it, or give the rule --permanent-deletes";
+
 /// The error codes that concern the object or its attributes. Stores also answer 400 to an expired
 /// token or an exceeded quota, with codes of their own, so an unknown code is never final.
 const FINAL_CODES: &str = "\
