@@ -21,6 +21,9 @@ use super::{JobError, JobSpec, catalog, report};
 /// The kind of the document whose change asks for a pass at once. Its name is the job's id.
 const RETRY: &str = "queue-retry";
 
+/// The body of that document if the pass drops the events that fail again. Requires level 5.
+const DISCARD: &str = "discard";
+
 /// The most entries whose cause is kept.
 const CAUSES_MAX: usize = 32;
 
@@ -52,6 +55,9 @@ pub(super) struct Pass {
     pub(super) after: u64,
     pub(super) delivered: u64,
     pub(super) left: Count,
+    /// It drops the entries up to this one that fail again.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) discards_to: Option<u64>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -159,6 +165,12 @@ pub(super) fn requested(documents: &Documents, queue: Queue) -> u64 {
     document.map_or(0, |document| document.revision)
 }
 
+/// Whether that request asks to drop the entries that fail again.
+pub(super) fn is_discard_requested(documents: &Documents, job: JobId) -> bool {
+    let document = documents.get(&retry_key(job));
+    document.is_some_and(|document| document.body == DISCARD)
+}
+
 /// A queue entry that was set aside.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AsideEntry {
@@ -228,14 +240,40 @@ pub async fn retry_entries(
 ) -> Result<(), JobError> {
     let text = "cannot retry the job's entries: it has no queue, and repeats its work by itself";
     let queue = queue_of(documents, id).ok_or_else(|| JobError::Failed(text.to_owned()))?;
+    let request = DocumentEdit::put(retry_key(id), env.clock.wall_ms().to_string());
+    request_pass(metadata, env, queue, request).await
+}
+
+/// Makes a webhook's job try the events that it has set aside once more, and drop those that fail
+/// again. Requires level 5.
+///
+/// # Errors
+/// `Failed` for any other job; `Retry` when a partition does not respond.
+pub async fn discard_events(
+    metadata: &dyn MetadataClient,
+    env: &Env,
+    documents: &Documents,
+    id: JobId,
+) -> Result<(), JobError> {
+    let Some(queue @ Queue::Notifications(_)) = queue_of(documents, id) else {
+        let text = "cannot discard the job's entries: only the events of a webhook can be \
+                    discarded; correct the cause, and run `enfilade job retry`";
+        return Err(JobError::Failed(text.to_owned()));
+    };
+    let request = DocumentEdit::put(retry_key(id), DISCARD);
+    request_pass(metadata, env, queue, request).await
+}
+
+async fn request_pass(
+    metadata: &dyn MetadataClient,
+    env: &Env,
+    queue: Queue,
+    request: DocumentEdit,
+) -> Result<(), JobError> {
     if count(queue, &metadata.work().status().await?).entries == 0 {
         return Ok(());
     }
-    let edits = vec![DocumentEdit::put(
-        retry_key(id),
-        env.clock.wall_ms().to_string(),
-    )];
-    let outcome = catalog::edit(metadata, env, edits).await?;
+    let outcome = catalog::edit(metadata, env, vec![request]).await?;
     (outcome.map(drop)).map_err(|refusal| JobError::Retry(refusal.to_string()))
 }
 

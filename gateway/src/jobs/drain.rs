@@ -17,7 +17,7 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
-use super::aside::{self, Aside, Count};
+use super::aside::{self, Aside, Count, Pass};
 use super::state::printable;
 use super::task::Lease;
 use super::{JobError, Shape, TaskContext, batch, lanes, schedule};
@@ -271,12 +271,18 @@ impl Drain<'_> {
 
     async fn retry_old(&self) -> Result<(), JobError> {
         while self.has_time() {
-            let (requested, now_ms) = (self.requested(), self.task.now_ms());
+            let documents = self.task.store().view.documents();
+            let requested = aside::requested(&documents, self.queue);
+            let discards = aside::is_discard_requested(&documents, self.task.id());
+            let now_ms = self.task.now_ms();
             let next = self.with_aside(|aside| {
                 let is_due = |it: &&mut Aside| it.rest(requested, now_ms).is_zero();
                 let aside = aside.as_mut().filter(is_due)?;
                 if std::mem::replace(&mut aside.requested, requested) < requested {
-                    aside.pass = None;
+                    aside.pass = Some(Pass {
+                        discards_to: discards.then_some(aside.frontier),
+                        ..Pass::default()
+                    });
                 }
                 Some((aside.pass.get_or_insert_default().after, aside.frontier))
             });
@@ -446,6 +452,10 @@ impl Drain<'_> {
                     task.count_failure(&object(), &cause);
                     None
                 }
+                Err(JobError::Retry(cause)) if self.discards(sequence) => {
+                    task.count_failure(&object(), &format!("discarded on request: {cause}"));
+                    None
+                }
                 Err(JobError::Waiting(cause)) => Some(Left::Waiting(cause)),
                 Err(JobError::Retry(cause)) => Some(Left::Failed(cause)),
             },
@@ -474,6 +484,12 @@ impl Drain<'_> {
         }
         round.lock().left.insert(sequence, left);
         Ok(())
+    }
+
+    /// Whether an operator has asked to drop an entry if it fails again.
+    fn discards(&self, sequence: u64) -> bool {
+        let last = self.with_aside(|aside| aside.as_ref()?.pass?.discards_to);
+        last.is_some_and(|last| sequence <= last)
     }
 
     /// Counts a failure, and returns whether the queue's remote fails as a whole.

@@ -40,7 +40,7 @@ use enfilade_core::api::work::Queue;
 use enfilade_placement::BucketId;
 use futures::future::BoxFuture;
 
-pub use self::aside::{AsideEntry, failing_queues, retry_entries, set_aside};
+pub use self::aside::{AsideEntry, discard_events, failing_queues, retry_entries, set_aside};
 pub(crate) use self::bill::Charge;
 pub use self::bill::{Bill, Cost, Costs};
 pub use self::catalog::{

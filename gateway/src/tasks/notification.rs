@@ -38,11 +38,12 @@ pub(crate) fn handler(spec: &JobSpec) -> Option<Box<dyn DynHandler>> {
     }
 }
 
-/// Whether a webhook refuses this very event. Any other response, such as a redirect to a login
-/// page, would discard all events until an administrator notices.
+/// Whether a webhook works, and refuses this very event. Other events must then not wait, as they
+/// do for one that is down, overloaded, or refuses the cluster.
 fn rejects_event(error: &RemoteFailure) -> bool {
     error.response.as_ref().is_some_and(|response| {
-        matches!(response.status.as_u16(), 400 | 413 | 415 | 422)
+        response.status.is_client_error()
+            && !matches!(response.status.as_u16(), 401 | 403..=405 | 407 | 408 | 429)
             && !response.code.contains("Token")
     })
 }
@@ -92,9 +93,12 @@ impl Drainer {
             });
             return Ok(());
         };
-        store.remotes.report(self.0, Err(&error.to_string()));
+        match rejects_event(&error) {
+            true => store.remotes.report(self.0, Ok(())),
+            false => store.remotes.report(self.0, Err(&error.to_string())),
+        }
         let text = format!("failed to post {}: {error}", event.name);
-        match rejects_event(&error) || abandoned_for.is_some() {
+        match abandoned_for.is_some() {
             true => Err(JobError::Failed(text)),
             false => Err(JobError::Retry(text)),
         }

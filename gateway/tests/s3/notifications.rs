@@ -8,9 +8,10 @@ use bytes::Bytes;
 use enfilade_core::api::class::Compression;
 use enfilade_core::api::residency::RemoteId;
 use enfilade_core::api::work::Queue;
+use enfilade_core::env::Env;
 use enfilade_core::testing::Turn;
 use enfilade_core::testing::pace;
-use enfilade_gateway::jobs::JobReport;
+use enfilade_gateway::jobs::{self, JobReport, JobSpec};
 use enfilade_iam::{User, directory};
 use http::{Request, Response};
 use http_body_util::{BodyExt as _, Empty};
@@ -30,8 +31,8 @@ const QUEUE: Queue = Queue::Notifications(RemoteId(1));
 /// A webhook that responds with `status`, and keeps the records that it accepts.
 struct Webhook {
     status: AtomicU16,
-    /// The events of this key get the status 500.
-    refused: Mutex<&'static str>,
+    /// The events of the keys with this prefix get this status.
+    refused: Mutex<Option<(&'static str, u16)>>,
     records: Mutex<Vec<Value>>,
 }
 
@@ -40,9 +41,9 @@ impl Webhook {
         let body = request.into_body().collect().await.unwrap().to_bytes();
         let document: Value = serde_json::from_slice(&body).unwrap();
         let key = &document["Records"][0]["s3"]["object"]["key"];
-        let status = match key == *self.refused.lock().unwrap() {
-            true => 500,
-            false => self.status.load(Ordering::SeqCst),
+        let status = match *self.refused.lock().unwrap() {
+            Some((prefix, status)) if key.as_str().unwrap().starts_with(prefix) => status,
+            _ => self.status.load(Ordering::SeqCst),
         };
         if status == 200 {
             self.records
@@ -177,25 +178,50 @@ async fn only_committed_changes_are_posted_in_order() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn events_outlast_an_outage_but_not_a_rejection() {
+async fn events_that_are_always_refused_delay_no_other_key_and_stay_until_they_are_discarded() {
     let (cluster, client, webhook) = start().await;
     client.send(subscribe("HOOK")).await.expect(200);
-    webhook.status.store(400, Ordering::SeqCst);
-    client.put("/bucket/in/rejected", "").await.expect(200);
-    assert_eq!(cluster.drain(QUEUE).await.failed, 1);
-    webhook.status.store(503, Ordering::SeqCst);
-    client.put("/bucket/in/late", "").await.expect(200);
-    cluster.queue_until(QUEUE, |job| job.error.is_some()).await;
-    webhook.status.store(200, Ordering::SeqCst);
-    assert_eq!(cluster.drain(QUEUE).await.failed, 1);
-    assert_eq!(webhook.all("/s3/object/key"), ["in/late"]);
+    *webhook.refused.lock().unwrap() = Some(("in/bad", 422));
+    // More in a row than make a queue wait for a webhook that is down.
+    for number in 0..40 {
+        let path = format!("/bucket/in/bad-{number}");
+        client.put(&path, "").await.expect(200);
+    }
+    client.delete("/bucket/in/bad-0").await.expect(204);
+    client.put("/bucket/in/good", "").await.expect(200);
+    let holds = |count| {
+        move |job: &JobReport| {
+            job.backlog
+                .is_some_and(|it| (it.entries, it.set_aside) == (count, count))
+        }
+    };
+    let job = cluster.queue_until(QUEUE, holds(41)).await;
+    assert_eq!((job.objects, job.failed), (1, 0));
+    assert!(cluster.gateway.remotes().faults().is_empty());
+
+    let discard = async |spec: JobSpec| {
+        let documents = cluster.gateway.view().documents();
+        let id = spec.standing_id().unwrap();
+        jobs::discard_events(&*cluster.metadata, &Env::real(), &documents, id).await
+    };
+    assert!(discard(JobSpec::Inline).await.is_err());
+    discard(JobSpec::Queue(QUEUE)).await.unwrap();
+    assert_eq!(cluster.drain(QUEUE).await.failed, 41);
+    assert_eq!(webhook.all("/s3/object/key"), ["in/good"]);
+
+    // The request does not cover later events.
+    client.put("/bucket/in/bad-later", "").await.expect(200);
+    cluster.queue_until(QUEUE, holds(1)).await;
+    *webhook.refused.lock().unwrap() = None;
+    assert_eq!(cluster.drain(QUEUE).await.failed, 41);
+    assert_eq!(webhook.all("/s3/object/key"), ["in/good", "in/bad-later"]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn an_event_that_fails_delays_only_the_later_ones_of_its_key_even_after_a_crash() {
     let (cluster, client, webhook) = start().await;
     client.send(subscribe("HOOK")).await.expect(200);
-    *webhook.refused.lock().unwrap() = "in/bad";
+    *webhook.refused.lock().unwrap() = Some(("in/bad", 500));
     client.put("/bucket/in/bad", "").await.expect(200);
     for number in 0..300 {
         let path = format!("/bucket/in/{number}");
@@ -214,7 +240,7 @@ async fn an_event_that_fails_delays_only_the_later_ones_of_its_key_even_after_a_
     client.put("/bucket/in/last", "").await.expect(200);
     cluster.metadata.advance(std::time::Duration::from_secs(20));
     cluster.queue_until(QUEUE, holds(2)).await;
-    *webhook.refused.lock().unwrap() = "";
+    *webhook.refused.lock().unwrap() = None;
     client.put("/bucket/in/bad", "").await.expect(200);
     cluster.drain(QUEUE).await;
     assert_eq!(
@@ -273,17 +299,18 @@ async fn writes_and_transitions_report_the_storage_class() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_refusal_that_is_not_about_the_event_discards_nothing() {
+async fn no_response_of_a_webhook_discards_an_event() {
     let (cluster, client, webhook) = start().await;
     client.send(subscribe("HOOK")).await.expect(200);
-    for status in [302, 401, 407] {
+    let statuses = [302, 400, 401, 404, 407, 413, 415, 422, 503];
+    for status in statuses {
         webhook.status.store(status, Ordering::SeqCst);
         client.put("/bucket/in/k", "").await.expect(200);
         (cluster.queue_until(QUEUE, |job| job.error.is_some() || job.failed > 0)).await;
         webhook.status.store(200, Ordering::SeqCst);
         assert_eq!(cluster.drain(QUEUE).await.failed, 0);
     }
-    assert_eq!(webhook.all("/s3/object/key").len(), 3);
+    assert_eq!(webhook.all("/s3/object/key").len(), statuses.len());
 }
 
 #[tokio::test(start_paused = true)]

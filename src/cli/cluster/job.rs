@@ -49,6 +49,8 @@ pub enum JobCommand {
     Entries(JobArgs),
     /// Tries those entries now, instead of after their backoff.
     Retry(JobArgs),
+    /// Tries the events that a webhook's job has set aside once more, and drops those that fail.
+    Discard(JobArgs),
     /// Stops a job until it is resumed.
     Pause(JobArgs),
     /// Continues a paused job.
@@ -136,6 +138,7 @@ pub(crate) async fn run(command: &JobCommand) -> Result<()> {
             return show(admin, &route, |all: &Vec<_>| entries(all)).await;
         }
         JobCommand::Retry(job) => (job, "retry"),
+        JobCommand::Discard(job) => (job, "discard"),
         JobCommand::Pause(job) => (job, "pause"),
         JobCommand::Resume(job) => (job, "resume"),
         JobCommand::Cancel(job) => (job, "cancel"),
@@ -147,6 +150,10 @@ pub(crate) async fn run(command: &JobCommand) -> Result<()> {
         Some(backlog) if action == "retry" && job.state == JobState::Running => {
             let entries = counted(backlog.set_aside, "entry", "entries");
             format!("job {id} tries {entries} again; see `enfilade job entries {id}`\n")
+        }
+        Some(backlog) if action == "discard" && job.state == JobState::Running => {
+            let events = counted(backlog.set_aside, "event", "events");
+            format!("job {id} tries {events} once more, and drops those that fail\n")
         }
         _ => format!("job {id} is {state}\n"),
     })

@@ -202,12 +202,14 @@ impl Remotes {
         self.cached(id)?.fault.lock().clone()
     }
 
-    /// Whether a remote responds to a request that concerns no object. A webhook has none.
+    /// Whether a remote responds to a request that concerns no object. A webhook has none, so its
+    /// last response counts.
     pub(crate) async fn responds(&self, id: RemoteId) -> bool {
         match self.client(id).await {
             Ok((_, Client::Tier(store))) => store.expected_marker().await.is_ok(),
             Ok((_, Client::Bucket(client))) => client.probe().await.is_ok(),
-            Ok((_, Client::Webhook(_))) | Err(_) => false,
+            Ok((_, Client::Webhook(_))) => !self.is_failing(id),
+            Err(_) => false,
         }
     }
 

@@ -27,6 +27,8 @@ pub(in crate::api) fn routes() -> Vec<Route> {
         post("/jobs/{id}/budget", Write, set_budget)
             .about("Changes a job's budget (`job budget`)."),
         post("/jobs/{id}/retry", Write, retry).about("Tries those entries at once (`job retry`)."),
+        post("/jobs/{id}/discard", Write, discard)
+            .about("Drops a webhook's set-aside events that fail once more (`job discard`)."),
         post("/jobs/{id}/pause", Write, control(Control::Pause))
             .about("Pauses a job (`job pause`)."),
         post("/jobs/{id}/resume", Write, control(Control::Resume))
@@ -168,6 +170,15 @@ async fn retry(Param(name): Param<String>, cluster: Cluster) -> Reply<Job> {
     let documents = cluster.documents().await?;
     let id = find(&documents, &name)?;
     jobs::retry_entries(&*cluster.metadata, &Env::real(), &documents, id).await?;
+    Ok(Json(describe(&cluster, id).await?))
+}
+
+async fn discard(Param(name): Param<String>, cluster: Cluster) -> Reply<Job> {
+    let feature = "discarding events";
+    cluster.require_level(Level::FIFTH, feature).await?;
+    let documents = cluster.documents().await?;
+    let id = find(&documents, &name)?;
+    jobs::discard_events(&*cluster.metadata, &Env::real(), &documents, id).await?;
     Ok(Json(describe(&cluster, id).await?))
 }
 
