@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use enfilade_core::api::error::MetadataError;
 use enfilade_core::api::root::{RootCommand, RootRefusal, RootReply, RootView};
-use enfilade_placement::{DriveState, Generation};
+use enfilade_placement::{DriveState, EnclosureId, Generation};
 use tokio::sync::watch;
 
-use super::DriveWorker;
+use super::{DriveWorker, contest};
 use crate::agent::Context;
 use crate::agent::verify::behind;
 use crate::agent::verify::missing_logs::without_log;
@@ -36,6 +36,10 @@ pub(crate) enum AttachError {
     /// operator.
     #[error("the drive is attached elsewhere, or this is an old snapshot or a copy of it: {0}")]
     AttachedTwice(RootRefusal),
+    #[error("waiting for enclosure {0} to report that the drive has left it")]
+    Unreleased(EnclosureId),
+    #[error("enclosure {0} still serves the drive, so this is a copy of it; remove the copy")]
+    ServedElsewhere(EnclosureId),
     #[error("the root group rejected the drive: {0}")]
     Refused(RootRefusal),
     #[error("root group request failed: {0}")]
@@ -56,9 +60,11 @@ impl AttachError {
                 | OpenError::NoDrive { .. }
                 | OpenError::Locked(_),
             )
+            | Self::Unreleased(_)
             | Self::Refused(_) => Some(DriveState::Gone),
             Self::Open(OpenError::Other { .. } | OpenError::Copy { .. })
             | Self::Foreign(_)
+            | Self::ServedElsewhere(_)
             | Self::AttachedTwice(_) => Some(DriveState::Foreign),
             Self::Open(OpenError::Superblock { .. } | OpenError::Io { .. })
             | Self::Engine(_)
@@ -72,7 +78,7 @@ impl AttachError {
     pub(super) const fn is_alarming(&self) -> bool {
         matches!(
             self,
-            Self::AttachedTwice(_) | Self::Open(OpenError::Copy { .. })
+            Self::AttachedTwice(_) | Self::ServedElsewhere(_) | Self::Open(OpenError::Copy { .. })
         )
     }
 }
@@ -95,6 +101,8 @@ pub(crate) async fn attach(
         (Err(OpenError::Gone { .. } | OpenError::Other { .. }), Some(place)) => open(Some(&place)),
         (opened, _) => opened,
     };
+    // A drive that cannot be opened has left, which ends its contest.
+    let mut contest = worker.contest.lock().take();
     let (drive, superblock) = worker.call(context, opened).await??;
     let identity = context.node.identity();
     if superblock.cluster != identity.cluster {
@@ -109,6 +117,11 @@ pub(crate) async fn attach(
         return Err(AttachError::Foreign(format!(
             "incarnation {other} of the cluster, but this node runs incarnation {own}"
         )));
+    }
+    if let Err(error) = contest::check(context, spec.id, superblock.generation, &mut contest).await
+    {
+        *worker.contest.lock() = contest;
+        return Err(error);
     }
     let (host, id) = (context.node.host().clone(), spec.id);
     let capacity = spec.capacity.map(enfilade_placement::units::ByteSize::get);

@@ -2,6 +2,7 @@
 //! failure.
 
 pub(super) mod attach;
+mod contest;
 pub(super) mod discovery;
 pub(super) mod health;
 pub(super) mod rejoin;
@@ -20,6 +21,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use self::attach::{AttachError, attach};
+use self::contest::Contest;
 use self::health::{HangTimer, Health, Sample};
 use super::{Condition, Context, DriveSpec, workers};
 use crate::drive::reaper;
@@ -79,6 +81,8 @@ pub(super) struct DriveWorker {
     counted: AtomicBool,
     /// The latest attachment.
     attachment: Mutex<Option<(Weak<Engine>, Generation)>>,
+    /// Set while the drive is here, but may be a copy of one in another enclosure.
+    contest: Mutex<Option<Contest>>,
 }
 
 impl DriveWorker {
@@ -88,6 +92,7 @@ impl DriveWorker {
             tried,
             counted: AtomicBool::new(false),
             attachment: Mutex::default(),
+            contest: Mutex::default(),
         }
     }
 

@@ -217,23 +217,24 @@ async fn one_of_two_copies_of_a_drive_is_served_and_the_other_refused() {
     for name in ["superblock", "superblock.copy", "lock"] {
         std::fs::copy(hall.at("1/0").join(name), hall.at("2/0").join(name)).unwrap();
     }
-    // The original is served on when the copy comes first, and the copy is not, or the other way
-    // round: never both.
     hall.start(2, Vec::new()).await;
-    eventually(async || hall.root.generation(DRIVE) > generation || hall.state(1, DRIVE).is_some())
-        .await;
+    eventually(async || hall.state(1, DRIVE) == Some(DriveState::Foreign)).await;
     let beats = hall.root.beats().len();
     eventually(async || hall.root.beats().len() > beats + 40).await;
-    let served = |node: usize| hall.nodes[node].0.engines().len();
-    eventually(async || served(0) + served(1) == 1).await;
-    let refused = usize::from(served(0) == 1);
-    eventually(async || hall.state(refused, DRIVE) == Some(DriveState::Foreign)).await;
-    let generation = hall.root.generation(DRIVE);
+    assert_eq!(hall.root.generation(DRIVE), generation);
+    assert!(hall.nodes[1].0.engines().is_empty());
+    hall.append(0, 1).await.unwrap();
+    // Nor does the copy take over while the original's node is stopped.
+    let (_, agent) = hall.nodes.remove(0);
+    agent.shutdown().await;
     let beats = hall.root.beats().len();
     eventually(async || hall.root.beats().len() > beats + 40).await;
-    assert_eq!(hall.root.generation(DRIVE), generation, "they do not fight");
+    hall.start(1, Vec::new()).await;
+    eventually(async || hall.state(1, DRIVE) == Some(DriveState::Healthy)).await;
+    assert_eq!(hall.row().unwrap().enclosure, EnclosureId::new(1));
+    assert_eq!(hall.read(1, 1).await, Ok(true));
     // The one that is refused is told, with the enclosure that it is in.
-    let refused = EnclosureId::new(u32::try_from(refused).unwrap() + 1);
+    let refused = EnclosureId::new(2);
     let beats = hall.root.beats();
     let beat = beats.iter().rev().find(|beat| beat.enclosure == refused);
     let twin = &beat.unwrap().drives[0].twin;

@@ -26,6 +26,7 @@ use enfilade_core::api::{MetadataClient, Result};
 use enfilade_core::call::{Answer, Call, WorkAnswer, WorkCall};
 use enfilade_core::client::{Client, ClientSettings, Transport};
 use enfilade_core::env::Env;
+use enfilade_core::reports::heartbeats::HeartbeatTable;
 use enfilade_placement::{
     BlobId, ChainId, Drive, DriveId, DriveState, Enclosure, EnclosureId, EnclosureState, Epoch,
     Generation, IntentId, PartitionId, RequestId, Topology, Volume, VolumeId, VolumeState,
@@ -49,6 +50,9 @@ struct State {
     asked: Vec<Vec<VolumeId>>,
     moves: Moves,
     beats: Vec<Heartbeat>,
+    /// The latest heartbeats, at their times since `started`.
+    heard: HeartbeatTable,
+    started: Option<tokio::time::Instant>,
     fenced: Vec<(u8, Epoch)>,
     garbage: Vec<GarbageEntry>,
     acks: Vec<GarbageAck>,
@@ -356,6 +360,11 @@ impl FakeRoot {
 }
 
 impl State {
+    fn now(&mut self) -> Duration {
+        let started = self.started.get_or_insert_with(tokio::time::Instant::now);
+        started.elapsed()
+    }
+
     fn propose(&mut self, command: &PartitionCommand) -> Result<Outcome> {
         match command {
             PartitionCommand::Key {
@@ -408,8 +417,14 @@ impl State {
             Call::Retention => Answer::Retention(self.retention.clone().unwrap_or_default()),
             Call::Heartbeat(beat) => {
                 self.beats.push(beat.clone());
+                let now = self.now();
+                self.heard.hear(beat.clone(), now);
                 let (revision, spare) = (self.revision, self.spare);
                 Answer::Heartbeat(HeartbeatReply { revision, spare })
+            }
+            Call::DriveReports => {
+                let now = self.now();
+                Answer::DriveReports(self.heard.drives(now))
             }
             Call::Pending(PendingCall::Garbage) => {
                 self.rounds.push(Vec::new());
