@@ -42,10 +42,12 @@ export function parseBytes(text) {
 }
 
 /**
- * Parses bytes per second as commands do: `100MB/s` or `800Mbit/s`. Returns `null` for other text.
+ * Parses bytes per second as commands do: `100MB/s` or `800Mbit/s`. Returns `null` for other text,
+ * and for `Mb`, which may mean bytes or bits.
  * @param {string} text
  */
 export function parseRate(text) {
+  if (bitsWarning(text)) return null;
   const size = text.replace(/\/\s*s\s*$/i, "").trim();
   const unit = /bits?$/i.exec(size) ?? /[bB]ps$/.exec(size);
   if (!unit) return parseBytes(size);
@@ -84,12 +86,31 @@ export function parseDuration(text) {
 /** @param {string} text A rate. */
 export function bitsWarning(text) {
   const stem = /^\s*(.*)b\s*(\/\s*[sS]\s*)?$/.exec(text)?.[1];
-  return stem ? `This is read as bytes, not bits. For bits, write ${stem}bit/s.` : "";
+  return stem ? `This is ambiguous: write ${stem}B/s for bytes, or ${stem}bit/s for bits.` : "";
 }
 
-/** @param {string} text A prefix. */
+/** @param {string} text A prefix as it is typed. */
 export function starWarning(text) {
-  return text.includes("*") ? "A star is not a wildcard: keys must begin with exactly this." : "";
+  if (!text.replaceAll("\\*", "").includes("*")) return "";
+  return "A star is not a wildcard: write only the beginning of the keys, or \\* for a real star.";
+}
+
+/**
+ * The prefix that a typed one stands for, as S3 takes it. Throws if it has a bare star.
+ * @param {string} text
+ */
+export function parsePrefix(text) {
+  const refusal = starWarning(text);
+  if (refusal) throw new Error(refusal);
+  return text.replaceAll("\\*", "*");
+}
+
+/**
+ * A prefix as it is typed, and as the admin API takes it.
+ * @param {string} prefix
+ */
+export function typedPrefix(prefix) {
+  return prefix.replaceAll("*", "\\*");
 }
 
 /** @param {number} value Bytes per second. */

@@ -3,7 +3,7 @@
 import { get, session } from "../lib/api.js";
 import { confirmDialog, formDialog } from "../lib/dialog.js";
 import { h, patch } from "../lib/dom.js";
-import { capitalized, message, plural, starWarning } from "../lib/format.js";
+import { capitalized, message, parsePrefix, plural, starWarning } from "../lib/format.js";
 import { table } from "../lib/table.js";
 import { badge, button, card, empty } from "../lib/ui.js";
 import { ruleTargets } from "./classes.js";
@@ -119,7 +119,7 @@ async function addTransition(bucket) {
     submit: "Add",
     onSubmit: ({ id = "", prefix = "", days = "", to = "" }, { signal }) =>
       update(bucket, signal, (rules) => {
-        const filter = `<Filter>${element("Prefix", prefix)}</Filter>`;
+        const filter = `<Filter>${element("Prefix", parsePrefix(prefix))}</Filter>`;
         const action = element("Days", days) + element("StorageClass", to);
         const content = `${element("ID", id)}${filter}${element("Status", "Enabled")}`;
         const source = `<Rule>${content}<Transition>${action}</Transition></Rule>`;

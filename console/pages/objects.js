@@ -3,7 +3,7 @@
 import { confirmDialog, formDialog } from "../lib/dialog.js";
 import { h, patch } from "../lib/dom.js";
 import { field } from "../lib/form.js";
-import { bytes, time } from "../lib/format.js";
+import { bytes, time, typedPrefix } from "../lib/format.js";
 import { icon } from "../lib/icons.js";
 import { poll } from "../lib/poll.js";
 import { href, navigate } from "../lib/router.js";
@@ -44,13 +44,14 @@ export async function render(page) {
   ]);
   if (page.signal.aborted) return;
   const folder = new Folder(page, bucket, prefix, denied);
-  const moves = moveButtons({ bucket, prefix }, prefix ? "folder" : "bucket");
+  const scope = { bucket, prefix: typedPrefix(prefix) };
+  const moves = moveButtons(scope, prefix ? "folder" : "bucket");
   page.root.append(
     breadcrumbs(bucket, prefix),
     pageHeader(
       literal(prefix.match(/[^/]*\/?$/)?.[0] || bucket),
       versioningControl(bucket, deniedOnBucket("s3:PutBucketVersioning"), page.signal),
-      h("a", { class: "button", href: href(["search"], { bucket, prefix }) }, "Search here"),
+      h("a", { class: "button", href: href(["search"], scope) }, "Search here"),
       settingsLink(bucket, false),
       uploadControls(bucket, prefix, denied("s3:PutObject")),
     ),

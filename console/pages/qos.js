@@ -134,6 +134,8 @@ function edit(tenant, policy) {
     fields: [...(tenant ? [] : TENANT_FIELDS), ...fields(policy)],
     submit: "Save",
     onSubmit: (values) => {
+      const ambiguity = bitsWarning(values.bandwidth ?? "");
+      if (ambiguity) throw new Error(ambiguity);
       const wanted = {
         bandwidth: sizeOrNull(values.bandwidth, parseRate),
         requests: numberOrNull(values.requests),

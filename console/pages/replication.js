@@ -3,7 +3,7 @@
 import { get, path, session } from "../lib/api.js";
 import { confirmDialog, formDialog } from "../lib/dialog.js";
 import { h, patch } from "../lib/dom.js";
-import { count, duration, starWarning } from "../lib/format.js";
+import { count, duration, parsePrefix, starWarning } from "../lib/format.js";
 import { poll } from "../lib/poll.js";
 import { table } from "../lib/table.js";
 import { badge, banner, button, card, empty, facts, prose } from "../lib/ui.js";
@@ -185,7 +185,7 @@ async function add(bucket) {
         element("ID", id),
         element("Priority", Math.max(0, ...priorities) + 1),
         status(true),
-        parent("Filter", element("Prefix", prefix)),
+        parent("Filter", element("Prefix", parsePrefix(prefix))),
         parent("DeleteMarkerReplication", status(markers)),
         parent("DeleteReplication", status(deletes)),
         parent("Destination", element("Bucket", `arn:aws:s3:::${remote.trim()}`)),

@@ -3,7 +3,14 @@
 import { get, post, readOnly } from "../lib/api.js";
 import { confirmDialog, formDialog } from "../lib/dialog.js";
 import { h } from "../lib/dom.js";
-import { bytes, duration, parseBytes, parseDuration, starWarning } from "../lib/format.js";
+import {
+  bytes,
+  duration,
+  parseBytes,
+  parseDuration,
+  starWarning,
+  typedPrefix,
+} from "../lib/format.js";
 import { table } from "../lib/table.js";
 import { toast } from "../lib/toast.js";
 import { badge, banner, button, card, empty, facts } from "../lib/ui.js";
@@ -158,7 +165,8 @@ async function editRule(context, rule) {
     ],
     submit: "Dry run",
     onSubmit: (values, { signal }) => {
-      const set = parseRule(rule ?? values, values);
+      const scope = rule ? { bucket: rule.bucket, prefix: typedPrefix(rule.prefix) } : values;
+      const set = parseRule(scope, values);
       const text = `: ${describeRule(set)}. This replaces any rule for exactly this prefix.`;
       return previewChange(context, { set }, set, text, signal);
     },
@@ -230,7 +238,7 @@ async function previewChange(context, change, scope, effect, parent) {
 function remove(context, row) {
   const { bucket, prefix } = row;
   const isRule = "copies" in row;
-  const change = { [isRule ? "remove" : "unpin"]: { bucket, prefix } };
+  const change = { [isRule ? "remove" : "unpin"]: { bucket, prefix: typedPrefix(prefix) } };
   return confirmDialog({
     title: `Remove the ${isRule ? "rule" : "pin"} for ${scopeName(row)}?`,
     body: isRule

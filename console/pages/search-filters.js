@@ -42,8 +42,10 @@ export const FILTERS = [
       const field = `tags.${quoted(name, '"')}`;
       if (value.length === 0) return `${field} IS NOT NULL`;
       const all = spellings(value.join("="));
-      // With the bare field, the server would warn that each spelling misses the others.
-      return all.length > 1 ? `COALESCE(${field}, '') IN (${all.join(", ")})` : `${field} = ${all}`;
+      // With the bare field, the server would warn that each spelling misses the others, and take
+      // a % for a mistaken wildcard.
+      const isPlain = all.length === 1 && !tag.includes("%");
+      return isPlain ? `${field} = ${all}` : `COALESCE(${field}, '') IN (${all.join(", ")})`;
     },
   },
   {
@@ -110,5 +112,5 @@ function spellings(text) {
  * @param {string} text
  */
 function quoted(text, quote = "'") {
-  return quote + text.replaceAll(quote, quote + quote) + quote;
+  return quote + text.replaceAll(quote, quote + quote).replace(/[*?]/g, "\\$&") + quote;
 }

@@ -3,7 +3,7 @@
 import { post, readOnly, session } from "../lib/api.js";
 import { h, patch } from "../lib/dom.js";
 import { form } from "../lib/form.js";
-import { bytes, capitalized, duration, plural, time } from "../lib/format.js";
+import { bytes, capitalized, duration, plural, time, typedPrefix } from "../lib/format.js";
 import { href } from "../lib/router.js";
 import { table } from "../lib/table.js";
 import {
@@ -162,7 +162,8 @@ function columns(bucket) {
     );
   /** @param {Found} found */
   const actions = ({ key }) =>
-    session().admin_read && rowButton("Pin", key, readOnly(), () => pin({ bucket, prefix: key }));
+    session().admin_read &&
+    rowButton("Pin", key, readOnly(), () => pin({ bucket, prefix: typedPrefix(key) }));
   return [
     { label: "Object", cell: name },
     { label: "Content", cell: describe },

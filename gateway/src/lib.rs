@@ -18,6 +18,7 @@ pub use front::{access, proxy, search, select, throttle};
 pub use path::{compression, digest, metrics, settings, view, volumes};
 pub use store::owner::account_of as bucket_account;
 pub use store::rules::lifecycle::{KIND as LIFECYCLE_KIND, transitions_to};
+pub use store::rules::prefixes::{RuleKind, rule_prefixes};
 pub use store::{class, identity, kms, nas, quota, remotes, subject};
 pub use tasks::{extraction, inline, notification, reencode, replication, rollback, tiering};
 

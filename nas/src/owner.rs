@@ -50,7 +50,8 @@ impl Name {
 pub(crate) fn parse_pin(value: &[u8]) -> Option<Duration> {
     let text = str::from_utf8(value).ok()?.trim_end_matches('\0').trim();
     let time = humantime::parse_duration(text).ok();
-    time.filter(|time| *time <= PIN_MAX)
+    // humantime reads `M` as months, where minutes may be meant.
+    time.filter(|time| *time <= PIN_MAX && !text.contains('M'))
 }
 
 impl Volume {

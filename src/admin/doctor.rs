@@ -5,6 +5,7 @@
 
 pub mod host;
 pub mod judge;
+pub(crate) mod rules;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -67,10 +68,12 @@ impl Admin {
         diagnosis.enclosures = all.len();
         let documents = self.documents().map(DocumentCache::current);
         let (admin, documents) = (Arc::clone(self), documents.unwrap_or_default());
-        let policies = env::spawn_blocking(move || review::findings(&admin, &view, &documents));
-        diagnosis
-            .findings
-            .extend(policies.await.unwrap_or_default());
+        let stored = env::spawn_blocking(move || {
+            let mut findings = review::findings(&admin, &view, &documents);
+            findings.extend(rules::findings(&view, &documents));
+            findings
+        });
+        diagnosis.findings.extend(stored.await.unwrap_or_default());
         diagnosis.findings.extend(self.key_findings());
         diagnosis.findings.sort_by_key(|finding| finding.severity);
         diagnosis

@@ -20,6 +20,8 @@ use enfilade_storage_node::settings::Settings as NodeSettings;
 use serde::{Deserialize, Serialize};
 
 use self::table::SETTINGS;
+use self::unit::Unit;
+use crate::parse;
 
 pub use self::machine::available_memory;
 pub use self::shares::Deployment;
@@ -103,6 +105,14 @@ impl Limits {
             .defaults(detected.with(given)?.memory)
             .with(given)?;
         limits.check()?;
+        for (name, value) in &given.0 {
+            // A node must start with the configuration that it had before an upgrade.
+            if let Value::Text(text) = value
+                && let Err(cause) = check_rate(name, text)
+            {
+                tracing::warn!(name, cause, "a limit in the configuration is read as bytes");
+            }
+        }
         Ok(limits)
     }
 
@@ -200,12 +210,33 @@ impl Limits {
 pub fn named_value(text: &str) -> Result<(String, String), String> {
     let parts = text.split_once('=').filter(|(name, _)| !name.is_empty());
     let (name, value) = parts.ok_or_else(|| format!("'{text}' is not NAME=VALUE"))?;
-    Ok((name.trim().to_owned(), value.trim().to_owned()))
+    let name = name.trim();
+    let value = value.trim();
+    check_rate(name, value)?;
+    Ok((name.to_owned(), value.to_owned()))
+}
+
+/// Checks the value of a limit that is a rate as every other flag does.
+fn check_rate(name: &str, value: &str) -> Result<(), String> {
+    let mut settings = SETTINGS.iter();
+    match settings.any(|setting| setting.name == name && setting.unit == Unit::Rate) {
+        true => parse::rate(value).map(drop),
+        false => Ok(()),
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_rate_that_may_count_bits_is_refused_in_a_flag_and_kept_in_a_configuration() {
+        let refusal = named_value("scrub_rate_max=100Mb/s").unwrap_err();
+        assert!(refusal.contains("'100Mbit/s'"), "{refusal}");
+        assert!(named_value("write_budget=512mb").is_ok());
+        let read = |text| format!("{:?}", given(&[("scrub_rate_max", text)]).unwrap().node);
+        assert_eq!(read("100Mb/s"), read("100MB/s"));
+    }
 
     fn given(flags: &[(&str, &str)]) -> Result<Limits> {
         let owned = |(name, text): &(&str, &str)| ((*name).to_owned(), (*text).to_owned());

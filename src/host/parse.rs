@@ -1,17 +1,11 @@
 //! The parsers that all flags and configuration files share.
 
 use std::convert::Infallible;
-use std::io::Write as _;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use enfilade_core::env::Env;
-use enfilade_placement::units::{ByteSize, ParseSizeError};
+use enfilade_placement::units::ByteSize;
 use enfilade_query::Timestamp;
-
-/// Warns on standard error about a value that is accepted, but may not mean what was intended.
-fn warn(text: &str) {
-    let _ = writeln!(std::io::stderr(), "warning: {text}");
-}
 
 /// Parses a duration such as `90s`, `1h30m` or `6 months`, in any letter case.
 pub fn duration(text: &str) -> Result<Duration, String> {
@@ -22,19 +16,12 @@ pub fn duration(text: &str) -> Result<Duration, String> {
     let mut units = text.split(|c: char| !c.is_alphabetic());
     match units.any(|unit| unit == "M") && !time.is_zero() {
         true => Err(format!(
-            "'{text}' is ambiguous: write m for minutes or d for days"
+            "'{text}' is ambiguous: write '{}' for minutes, or '{}' for months",
+            text.to_ascii_lowercase(),
+            text.replace('M', "months")
         )),
         false => Ok(time),
     }
-}
-
-/// Like [`duration`], for the flags of `nas`, which have always read `M` as months.
-pub fn duration_with_months(text: &str) -> Result<Duration, String> {
-    duration(text).or_else(|error| {
-        let time = humantime::parse_duration(text).map_err(|_| error)?;
-        warn(&format!("M in '{text}' means months; write m for minutes"));
-        Ok(time)
-    })
 }
 
 /// Parses a [`duration`] into a positive, whole number of seconds.
@@ -89,16 +76,16 @@ pub fn restore_time(text: &str) -> Result<SystemTime, String> {
     }
 }
 
-/// Parses bytes per second. It warns about a unit such as `Mb`, which usually stands for bits.
-pub fn rate(text: &str) -> Result<ByteSize, ParseSizeError> {
-    let rate = ByteSize::parse_rate(text)?;
+/// Parses bytes per second. It refuses a unit such as `Mb`, which usually stands for bits.
+pub fn rate(text: &str) -> Result<ByteSize, String> {
+    let rate = ByteSize::parse_rate(text).map_err(|error| error.to_string())?;
     let size = text.split('/').next().unwrap_or_default().trim();
-    if let Some(stem) = size.strip_suffix('b') {
-        warn(&format!(
-            "'{size}' is read as bytes, not bits; write {stem}B/s for bytes or {stem}bit/s for bits"
-        ));
+    match size.strip_suffix('b') {
+        Some(stem) => Err(format!(
+            "'{text}' is ambiguous: write '{stem}B/s' for bytes, or '{stem}bit/s' for bits"
+        )),
+        None => Ok(rate),
     }
-    Ok(rate)
 }
 
 /// Whether the text is one of the words that remove a limit.
@@ -125,15 +112,40 @@ pub fn bucket(text: &str) -> Result<String, Infallible> {
     }
 }
 
-/// Parses a prefix of keys. It warns about a star, which is legal in keys, but is no wildcard.
-pub fn prefix(text: &str) -> Result<String, Infallible> {
-    if text.contains('*') {
-        warn(&format!(
-            "* is not a wildcard: the prefix {text:?} covers only keys that begin with exactly \
-             that text"
-        ));
+/// Parses a prefix of keys, in which `\*` is a star. A bare star is refused: it is legal in keys,
+/// but was probably meant as a wildcard.
+pub fn prefix(text: &str) -> Result<String, String> {
+    let has_bare_star = |text: &str| text.replace(r"\*", "").contains('*');
+    if !has_bare_star(text) {
+        return Ok(unescape(text));
     }
-    Ok(text.to_owned())
+    let stem = text.trim_end_matches('*');
+    let advice = if stem.is_empty() {
+        "omit it for all keys, or write".to_owned()
+    } else if has_bare_star(stem) || stem.ends_with('\\') {
+        "a prefix selects keys only by their beginning; write".to_owned()
+    } else {
+        format!("write '{stem}' for all keys that begin with that, or")
+    };
+    let literal = escape(&unescape(text));
+    Err(format!(
+        "* is not a wildcard in the prefix '{text}': {advice} '{literal}' for a literal star"
+    ))
+}
+
+/// Checks a [`prefix`], and returns it as it was typed, which is how the admin API takes it.
+pub fn typed_prefix(text: &str) -> Result<String, String> {
+    prefix(text).map(|_| text.to_owned())
+}
+
+/// Reads a prefix that names an existing rule, where a bare star can only be literal.
+pub fn unescape(text: &str) -> String {
+    text.replace(r"\*", "*")
+}
+
+/// The spelling of a prefix that [`prefix`] reads back.
+pub fn escape(prefix: &str) -> String {
+    prefix.replace('*', r"\*")
 }
 
 /// Whether the text is the beginning of a UUID, with at least the eight digits that the console
@@ -184,12 +196,11 @@ mod tests {
             let time = humantime::parse_duration(text).unwrap();
             for text in [text.to_owned(), text.to_uppercase()] {
                 assert_eq!(duration(&text), Ok(time), "{text}");
-                assert_eq!(duration_with_months(&text), Ok(time), "{text}");
             }
         }
-        assert!(duration("6M").unwrap_err().contains("ambiguous"));
-        assert_eq!(duration_with_months("6M"), duration("6 months"));
-        assert!(duration_with_months("1H30M").is_err());
+        let refusal = "'6M' is ambiguous: write '6m' for minutes, or '6months' for months";
+        assert_eq!(duration("6M"), Err(refusal.to_owned()));
+        assert!(duration("1H30M").is_err());
         assert_eq!(duration("0M"), Ok(Duration::ZERO));
         assert_eq!(["14", "14D", "2w"].map(days), [Ok(14), Ok(14), Ok(14)]);
         assert!(days("36h").is_err() && days("-1").is_err());
@@ -217,6 +228,42 @@ mod tests {
         assert_eq!(past_ms(&format!("{}s", u64::MAX)), Ok(0));
         for wrong in ["", "yesterday", "2026-02-30", "01/02/2026", "1969-12-31"] {
             assert!(past_ms(wrong).unwrap_err().contains("UTC"), "{wrong}");
+        }
+    }
+
+    #[test]
+    fn a_rate_that_may_count_bits_is_refused_with_both_spellings() {
+        for stem in ["100M", "100m", "1 Gi", "800"] {
+            for time in ["", "/s", " / S"] {
+                let refusal = rate(&format!("{stem}b{time}")).unwrap_err();
+                for right in [format!("{stem}B/s"), format!("{stem}bit/s")] {
+                    assert!(
+                        refusal.contains(&right) && rate(&right).is_ok(),
+                        "{refusal}"
+                    );
+                }
+            }
+        }
+        assert_eq!(rate("8Mbps"), Ok(ByteSize::bytes(1_000_000)));
+    }
+
+    #[test]
+    fn a_star_in_a_prefix_is_refused_unless_it_is_escaped() {
+        for (typed, advice) in [
+            (
+                "raw/*",
+                r"write 'raw/' for all keys that begin with that, or 'raw/\*'",
+            ),
+            ("raw/**", "write 'raw/' for"),
+            ("*", "omit it for all keys"),
+            ("*.mov", r"write '\*.mov' for a literal star"),
+            (r"a\*/*/b", r"write 'a\*/\*/b' for a literal star"),
+        ] {
+            let refusal = prefix(typed).unwrap_err();
+            assert!(refusal.contains(advice), "{refusal}");
+        }
+        for literal in ["", "raw/", "*", "a*b**", r"a\b\", r"a\*", r"\\*\", "é?"] {
+            assert_eq!(prefix(&escape(literal)).as_deref(), Ok(literal));
         }
     }
 

@@ -108,9 +108,11 @@ pub(crate) async fn run(args: &RestoreArgs) -> Result<()> {
         .transpose()?
         .map(|time| u64::try_from(time.as_millis()));
     let until_ms = until_ms.transpose()?;
-    if until_ms.is_some_and(|until_ms| until_ms > Env::real().clock.wall_ms()) {
-        eprintln!("warning: --until is in the future, so it undoes nothing; give the time in UTC");
-    }
+    ensure!(
+        until_ms.is_none_or(|until_ms| until_ms <= Env::real().clock.wall_ms()),
+        "cannot restore: --until is in the future, so it would undo nothing; give the time in UTC \
+         or with its offset, or omit it for the newest state"
+    );
     let from = match args.folder.as_deref() {
         Some(folder) if args.spread => Saved::Spread(folder),
         Some(folder) if !args.latest => Saved::Full(folder),

@@ -26,7 +26,7 @@ const RATE_MIN: ByteSize = ByteSize::mib(1);
 
 /// Parses the value of `--drive-write-rate`.
 pub(crate) fn parse_rate(text: &str) -> Result<ByteSize, String> {
-    let rate = parse::rate(text).map_err(|error| error.to_string())?;
+    let rate = parse::rate(text)?;
     match rate >= RATE_MIN {
         true => Ok(rate),
         false => Err(format!("the rate must be at least {RATE_MIN} per second")),

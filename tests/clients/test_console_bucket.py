@@ -144,8 +144,11 @@ def test_replication_keeps_the_other_rules(console, s3, bucket):
     rows = console.rows("Replication rules")
     expect(rows).to_contain_text([f"{MARKUP}Disableda&$'/k=vDRClass GLACIER"])
     console.button("Add replication rule").click()
-    console.submit("Add", {"Name": "new", "Prefix": "$&<", "Replicate delete markers": True})
-    expect(rows).to_contain_text([MARKUP, "new$&<DRDelete markers"])
+    console.submit("Add", {"Name": "new", "Prefix": "$&<*", "Replicate delete markers": True})
+    expect(console.page.get_by_role("dialog").get_by_role("alert")).to_contain_text("wildcard")
+    assert stored() == original
+    console.submit("Add", {"Prefix": r"$&<\*"})
+    expect(rows).to_contain_text([MARKUP, "new$&<*DRDelete markers"])
     assert stored()["Rules"][0] == rule and stored()["Rules"][1]["Priority"] == 8
     expect(panel(console, "Replication")).to_contain_text("0 queued")
     panel(console, "Replication").scroll_into_view_if_needed()
@@ -183,8 +186,8 @@ def test_a_missing_bucket_is_not_shown_as_unconfigured(console):
 
 def test_an_expression_warns_in_the_search_the_dry_run_and_the_job(console, bucket):
     console.login()
-    page = console.open("#/search", bucket=bucket, expression=f"key LIKE '{MARKUP}*'")
-    advice = f"write '{MARKUP}%'"
+    page = console.open("#/search", bucket=bucket, expression=f"key LIKE '{MARKUP}é'")
+    advice = f"write key ILIKE '{MARKUP}é'"
     expect(panel(console, "Results")).to_contain_text(advice)
     console.button("Recall all").click()
     expect(page.get_by_role("dialog")).to_contain_text(advice)

@@ -120,7 +120,7 @@ def test_a_monitor_sees_no_key_in_a_partition_range(server, s3, bucket):
         assert f"{bucket}/..." in shown and "redundancies" not in shown
 
 
-def test_a_search_and_a_dry_run_warn_of_a_likely_mistake(server, s3, bucket):
+def test_a_search_and_a_dry_run_refuse_a_likely_mistake(server, s3, bucket):
     s3.put_object(Bucket=bucket, Key="Cafe\u0301.JPG", Body=bytes(2000))
     day = s3.head_object(Bucket=bucket, Key="Cafe\u0301.JPG")["LastModified"].date()
     right = f"key ILIKE 'café.jpg' AND size = 2kB AND DATE(modified) = '{day}'"
@@ -130,4 +130,4 @@ def test_a_search_and_a_dry_run_warn_of_a_likely_mistake(server, s3, bucket):
     move = ("tier", "migrate", bucket, "--dry-run", "--where")
     for command in (("search", bucket), move):
         done = attempt(server, *command, "key NOT LIKE '*.jpg'")
-        assert done.returncode == 0 and "write '%.jpg'" in done.stderr
+        assert done.returncode == 1 and "write '%.jpg'" in done.stderr

@@ -1,4 +1,4 @@
-"""Commands and the console read typed values as people mean them, or warn."""
+"""Commands and the console read typed values as people mean them, or refuse them."""
 
 import json
 import os
@@ -70,11 +70,34 @@ def test_events_begin_at_a_date_a_time_or_a_duration(own):
         ("settings set --repair-rate", "repair_rate"),
     ],
 )
-def test_a_rate_that_looks_like_bits_gets_a_warning(own, line, field):
-    for typed, rate in [("100Mb/s", 10**8), ("100MB/s", 10**8), ("100Mbit/s", 10**8 // 8)]:
+def test_a_rate_that_looks_like_bits_is_refused(own, line, field):
+    done = command(own.url("admin"), *line.split(), "100Mb/s")
+    assert done.returncode == 2 and "'100MB/s' for bytes, or '100Mbit/s'" in done.stderr, done
+    for typed, rate in [("100MB/s", 10**8), ("100Mbit/s", 10**8 // 8)]:
         done = command(own.url("admin"), *line.split(), typed, "--json")
         assert re.search(rf'"{field}": {rate}\b', done.stdout), done
-        assert ("not bits" in done.stderr) == (typed == "100Mb/s"), done
+
+
+@pytest.mark.parametrize(
+    ("line", "advice"),
+    [
+        ("nas mount {0}/volume {0}/mount --idle 5M", "'5m' for minutes, or '5months'"),
+        ("nas pin {0}/file --for 2M", "'2m' for minutes, or '2months'"),
+        ("up --data {0}/data --backup-interval 5M", "'5m' for minutes"),
+        ("memory --limit scrub_rate_max=100Mb/s", "'100Mbit/s' for bits"),
+        ("meta restore --data {0}/data --latest --until 2999-01-01", "is in the future"),
+        ("replication backfill media", "replication set media --to REMOTE"),
+        ("remote add DR s3://copy/raw/* --anonymous --endpoint {1}", "'s3://copy/raw/' for all"),
+    ],
+)
+def test_a_recognised_mistake_is_refused_with_the_right_spelling(own, tmp_path, line, advice):
+    done = command(own.url("admin"), *line.format(tmp_path, own.url()).split())
+    assert done.returncode != 0 and advice in done.stderr, done
+    assert not any(tmp_path.iterdir())
+
+
+def test_a_backfill_without_rules_runs_on_request(own):
+    own.admin("replication", "backfill", "media", "--clear-status", "--dry-run")
 
 
 @pytest.mark.parametrize("word", ["Unlimited", "NONE", "off"])
@@ -102,10 +125,23 @@ def test_keywords_keep_their_meaning_in_upper_case(own):
         "bucket rollback media --to 2026-01-31 --prefix {} --dry-run",
     ],
 )
-def test_a_star_in_a_prefix_gets_a_warning(own, line):
+def test_a_star_in_a_prefix_is_refused(own, line):
     for prefix in ["other/*", "*.mov", "other/"]:
         done = command(own.url("admin"), *line.format(prefix).split())
-        assert ("warning: * is not a wildcard" in done.stderr) == ("*" in prefix), done
+        assert ("* is not a wildcard" in done.stderr) == ("*" in prefix), done
+        assert done.returncode != 0 or "*" not in prefix, done
+
+
+def test_an_escaped_star_is_literal_and_doctor_names_its_rule(own):
+    own.client("s3").put_object(Bucket="media", Key="stars/*a", Body=b"")
+    own.client("s3").put_object(Bucket="media", Key="stars/b", Body=b"")
+    for words in [[r"media/stars/\*"], ["media/stars/", r"key LIKE '%\*%'"]]:
+        assert json.loads(own.admin("search", *words, "--json"))["key"] == "stars/*a"
+    own.admin("tier", "pin", r"media/stars/\*")
+    findings = json.loads(command(own.url("admin"), "doctor", "--json").stdout)["findings"]
+    suspects = [one["subjects"] for one in findings if one["check"] == "rules"]
+    assert suspects == [['"stars/*" in bucket media']]
+    assert "stars/" not in own.admin("tier", "unpin", "media/stars/*")
 
 
 @pytest.mark.parametrize(
@@ -129,7 +165,7 @@ def test_a_search_takes_the_sizes_of_the_command_line(own):
 VALUES = {
     "parseBytes": {"10G": 10 << 30, "10gi": 10 << 30, "3.84TB": 384 * 10**10, ".5k": 512}
     | {"1_000 bytes": 1000, "1.3 KiB": 1331, "1.5": None, "1,5G": None, "G": None},
-    "parseRate": {"1M/s": 1 << 20, "8Mb/s": 8 * 10**6, "8Mbps": 10**6, "8 mbit/s": 10**6}
+    "parseRate": {"1M/s": 1 << 20, "8Mb/s": None, "8Mbps": 10**6, "8 mbit/s": 10**6}
     | {"8MBps": 8 * 10**6, "1M/h": None},
     "parseDuration": {"30D": 30 * 86400, "1h 30m": 5400, "6 Months": 15_780_096, "1.5d": 129_600}
     | {"6M": None, "soon": None, "-1d": None},
@@ -153,12 +189,12 @@ def test_the_console_reads_values_as_commands_do(own, chromium, parser):
             assert json.loads(done.stdout or "{}").get(field) == value, done
 
 
-def test_the_console_warns_about_stars_and_bits(own, chromium):
+def test_the_console_refuses_stars_and_bits(own, chromium):
     with browser.visit(chromium, own) as console:
         console.login()
         for route, button, label, text, warning in [
             ("#/tiers", "Add pin", "Prefix", "current/*", "not a wildcard"),
-            ("#/limits", "Set limits", "Bandwidth per second", "100Mb/s", "not bits"),
+            ("#/limits", "Set limits", "Bandwidth per second", "100Mb/s", "for bits"),
         ]:
             dialog = console.open(route).get_by_role("dialog")
             console.button(button).click()

@@ -89,7 +89,7 @@ pub struct SearchResults {
     pub objects: Vec<String>,
     /// The token of the next page; `None` at the end. An empty page can have a successor.
     pub next: Option<String>,
-    /// The parts of the expression that are unlikely to mean what was typed.
+    /// As [`Filter::warnings`].
     pub warnings: Vec<String>,
     lease: Option<Lease>,
 }
@@ -191,7 +191,8 @@ async fn collect(
     let (clock, bucket) = (&backend.env.clock, viewer.bucket().id);
     let deadline = clock.now() + PAGE_TIME;
     let mut query = first_query(backend, request, bucket, limit)?;
-    let filter = compile(backend, query.condition.clone()).await?;
+    let (filter, condition) = compile(backend, query.condition).await?;
+    query.condition = condition;
     let is_wanted = |key: &String| {
         key.starts_with(&request.prefix) && request.key.as_ref().is_none_or(|one| one == key)
     };
@@ -270,15 +271,16 @@ fn check_limits(request: &SearchRequest) -> S3Result<u32> {
     }
 }
 
-async fn compile(backend: &Backend, condition: Condition) -> S3Result<Filter> {
-    let filter = env::spawn_blocking(move || Filter::new(&condition)).await;
+async fn compile(backend: &Backend, typed: Condition) -> S3Result<(Filter, Condition)> {
+    let filter = env::spawn_blocking(move || Filter::of_typed(&typed)).await;
     let filter = filter.map_err(|error| errors::internal("the parser failed", error))?;
-    let filter = filter.map_err(|error| errors::invalid_argument(error.to_string()))?;
+    let compiled = filter.map_err(|error| errors::invalid_argument(error.to_string()));
+    let (filter, condition) = compiled?;
     if filter.needs_level_3() && !backend.is_level_3() {
         return Err(errors::invalid_argument(NEEDS_LEVEL_3));
     }
     if filter.needs_level_4() && Level::new(backend.view.root().level) < Level::FOURTH {
         return Err(errors::invalid_argument(NEEDS_LEVEL_4));
     }
-    Ok(filter)
+    Ok((filter, condition))
 }

@@ -9,6 +9,7 @@ mod identity;
 mod identity_import;
 mod inline;
 mod join;
+mod mistakes;
 mod openapi;
 
 use std::sync::Arc;

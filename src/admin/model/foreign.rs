@@ -57,7 +57,7 @@ pub(crate) struct Job {
     /// The charges that a dry run expects, once it has ended.
     #[schema(value_type = Option<Bill>)]
     bill: Option<jobs::Bill>,
-    /// Effects that its operator may not expect, and doubtful parts of its search expression.
+    /// Effects that its operator may not expect, such as accents that its search expression misses.
     warnings: Vec<String>,
 }
 
@@ -281,7 +281,7 @@ pub(crate) struct SearchRequest {
     /// A condition in the SQL dialect of S3 Select. A blank one matches every object.
     #[serde(default)]
     expression: String,
-    /// Examines only the keys that begin with this.
+    /// Examines only the keys that begin with this. A literal star is written `\*`.
     #[serde(default)]
     prefix: String,
     /// Examines only this key.
@@ -300,7 +300,7 @@ pub(crate) struct SearchPage {
     /// The `after` of the next page; `null` on the last page.
     #[schema(required)]
     next: Option<String>,
-    /// The parts of the expression that are unlikely to mean what was typed.
+    /// The texts of the expression that miss keys or values whose accents are stored differently.
     warnings: Vec<String>,
 }
 

@@ -19,7 +19,7 @@ pub struct RollbackArgs {
     #[arg(long, value_name = "TIME")]
     to: String,
     /// Rolls back only the keys with this prefix.
-    #[arg(long, value_parser = parse::prefix)]
+    #[arg(long, value_parser = parse::typed_prefix)]
     prefix: Option<String>,
     /// Only counts the keys that would change, and the bytes that their copies would need.
     #[arg(long)]

@@ -27,7 +27,8 @@ pub struct SearchArgs {
     /// objects].
     expression: Option<String>,
     /// Searches only the keys that begin with this.
-    #[arg(long, default_value = "", hide_default_value = true, value_parser = parse::prefix)]
+    #[arg(long, default_value = "", hide_default_value = true)]
+    #[arg(value_parser = parse::typed_prefix)]
     prefix: String,
     /// Stops after this many objects.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]

@@ -102,8 +102,7 @@ pub struct MountArgs {
 
 fn duration(text: &str) -> Result<Duration, String> {
     let century = Duration::from_secs(100 * 365 * 86_400);
-    let time = parse::duration_with_months(text).ok();
-    let time = time.filter(|time| *time <= century);
+    let time = Some(parse::duration(text)?).filter(|time| *time <= century);
     time.ok_or_else(|| {
         "expected a duration of at most 100 years, such as 90s, 12h or 30d".to_owned()
     })

@@ -15,10 +15,10 @@ use super::tree::{PathArgs, Problems};
 
 const POLL: Duration = Duration::from_millis(50);
 
-pub(super) fn pin_time(text: &str) -> Result<Duration, &'static str> {
-    let time = parse::duration_with_months(text).ok();
+pub(super) fn pin_time(text: &str) -> Result<Duration, String> {
+    let time = Some(parse::duration(text)?);
     let time = time.filter(|time| !time.is_zero() && *time <= PIN_MAX);
-    time.ok_or("expected a duration of at most 90 days, such as 12h or 7d")
+    time.ok_or_else(|| "expected a duration of at most 90 days, such as 12h or 7d".to_owned())
 }
 
 /// The regular files of a tree that this user may ask for, with their sizes, and the outcome.

@@ -80,9 +80,6 @@ impl AccessArgs {
                  {SECRET_KEY}, or choose --ambient-credentials or --anonymous"
             );
         }
-        if !is_open {
-            parse::prefix(url)?;
-        }
         Ok(RemoteSettings {
             name: Some(name.to_owned()),
             url: Some(location.to_string()),
@@ -121,8 +118,7 @@ fn rate(text: &str) -> Result<u64, String> {
     if parse::is_unlimited(text) {
         return Ok(0);
     }
-    let rate = parse::rate(text).map(ByteSize::get);
-    rate.map_err(|error| error.to_string())
+    parse::rate(text).map(ByteSize::get)
 }
 
 /// Parses a URL. A folder below the current one may be written as `./PATH`.

@@ -107,8 +107,9 @@ pub(crate) async fn register(
 ) -> Result<RemoteJson> {
     let location = access::location(url)?;
     let all: Vec<RemoteJson> = client.get("remotes").await?;
+    let literal = enfilade_host::parse::unescape(&location.to_string());
     let is_same = |old: &RemoteJson| {
-        old.name == name && old.url == location.to_string() && old.endpoint == access.endpoint
+        old.name == name && old.url == literal && old.endpoint == access.endpoint
     };
     match all.iter().any(is_same) {
         true => send(client, &item("remotes", name), &access.settings(&location)?).await,

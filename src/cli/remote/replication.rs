@@ -41,7 +41,8 @@ pub struct SetArgs {
     /// Destinations, as registered with `enfilade remote add`.
     #[arg(long, value_name = "REMOTE", required = true, value_delimiter = ',')]
     to: Vec<String>,
-    /// Also replicate delete markers.
+    /// Also replicate delete markers. A destination without versioning gets them only with
+    /// --permanent-deletes.
     #[arg(long)]
     delete_markers: bool,
     /// Also replicate permanent deletes, including all deletes in a bucket without versioning.
@@ -87,6 +88,9 @@ pub struct BackfillArgs {
     /// Only count the versions that are not replicated, and name failed ones.
     #[arg(long, conflicts_with = "recheck")]
     dry_run: bool,
+    /// Also run in a bucket without rules, to clear the replication status that removed rules left.
+    #[arg(long)]
+    clear_status: bool,
     /// Wait until the backlog is empty, and fail if a version was not replicated.
     #[arg(long)]
     wait: bool,
@@ -147,9 +151,12 @@ async fn backfill(args: &BackfillArgs) -> Result<()> {
         dry_run: args.dry_run,
     };
     let before: ReplicationStatus = client.get(&path).await?;
-    if before.rules.is_empty() {
-        eprintln!("warning: bucket {} has no replication rules", args.bucket);
-    }
+    ensure!(
+        !before.rules.is_empty() || args.clear_status,
+        "cannot backfill bucket {0}: it has no replication rules; run `enfilade replication set \
+         {0} --to REMOTE` first, or add --clear-status to clear the status that removed rules left",
+        args.bucket
+    );
     let started = client.post(&format!("{path}/backfill"), &request).await?;
     if !args.wait || args.dry_run {
         return job::follow(&args.admin, started, false).await;

@@ -83,8 +83,7 @@ fn setting(text: &str, number: impl FnOnce() -> Result<u64, String>) -> Result<S
 }
 
 fn bandwidth(text: &str) -> Result<Setting, String> {
-    let rate = || parse::rate(text).map_err(|error| error.to_string());
-    setting(text, || rate().map(ByteSize::get))
+    setting(text, || parse::rate(text).map(ByteSize::get))
 }
 
 fn requests(text: &str) -> Result<Setting, String> {

@@ -71,7 +71,7 @@ pub struct AllowArgs {
 #[derive(Debug, Clone, Args)]
 pub struct TargetArgs {
     /// Bucket, and the prefix of the keys.
-    #[arg(value_name = "BUCKET[/PREFIX]", value_parser = prefix)]
+    #[arg(value_name = "BUCKET[/PREFIX]", value_parser = target)]
     target: Prefix,
     /// Shows the objects and bytes that would be copied or moved now, and changes nothing.
     #[arg(long)]
@@ -177,6 +177,10 @@ async fn change(args: &TargetArgs, change: impl FnOnce(Prefix) -> Change) -> Res
         dry_run: args.dry_run,
         start_job: args.wait,
     };
+    if matches!(request.change, Change::Set(_) | Change::Pin(_)) {
+        let Prefix { bucket, prefix } = &args.target;
+        parse::prefix(&format!("{bucket}/{prefix}")).map_err(anyhow::Error::msg)?;
+    }
     let admin = &args.admin;
     let changed: RulesChanged = client(admin)?.post("tiering/rules", &request).await?;
     let text = || rules_text(&changed.bucket) + &warnings_text(&changed.warnings);
@@ -307,12 +311,19 @@ pub(crate) fn path(bucket: &str, key: &str) -> String {
     text
 }
 
-/// Parses `BUCKET[/PREFIX]`.
+/// Parses `BUCKET[/PREFIX]`. The prefix stays as it was typed, for the admin API.
 pub(crate) fn prefix(text: &str) -> Result<Prefix, String> {
+    parse::prefix(text)?;
+    target(text)
+}
+
+/// Like [`prefix`], and also accepts the bare star with which a stored rule may be named.
+fn target(text: &str) -> Result<Prefix, String> {
     let (bucket, prefix) = parse::bucket_and_key(text)?;
-    let Ok(prefix) = parse::prefix(prefix);
-    let bucket = bucket.to_owned();
-    Ok(Prefix { bucket, prefix })
+    Ok(Prefix {
+        bucket: bucket.to_owned(),
+        prefix: prefix.to_owned(),
+    })
 }
 
 /// Parses a duration that may be zero.

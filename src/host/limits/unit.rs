@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, anyhow};
 use enfilade_placement::units::ByteSize;
 
-use crate::parse::{rate, seconds};
+use crate::parse::seconds;
 
 /// The unit of a setting.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -28,7 +28,7 @@ impl Unit {
         let text = text.trim();
         match self {
             Self::Size => Ok(text.parse::<ByteSize>()?.get()),
-            Self::Rate => Ok(rate(text)?.get()),
+            Self::Rate => Ok(ByteSize::parse_rate(text)?.get()),
             Self::Percent => number(text.trim_end_matches(['%', ' '])),
             Self::Count => number(text),
             Self::Time => seconds(text).map_err(|wrong| anyhow!(wrong)),

@@ -56,13 +56,13 @@ impl FromStr for Interval {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        match text.replace(' ', "").to_ascii_lowercase().as_str() {
+        let text = text.replace(' ', "");
+        match text.to_ascii_lowercase().as_str() {
             "off" | "0" | "0s" => Ok(Self(None)),
-            time => seconds(time)
-                .map(|seconds| Self(Some(Duration::from_secs(seconds))))
-                .map_err(|_| {
-                    format!("'{text}' is not an interval: write a number and s, m, h or d, or off")
-                }),
+            _ => match seconds(&text) {
+                Ok(seconds) => Ok(Self(Some(Duration::from_secs(seconds)))),
+                Err(cause) => Err(format!("{cause}; or write off")),
+            },
         }
     }
 }
@@ -70,8 +70,9 @@ impl FromStr for Interval {
 impl TryFrom<String> for Interval {
     type Error = String;
 
+    /// In a configuration, which must load after an upgrade, `M` stands for minutes.
     fn try_from(text: String) -> Result<Self, String> {
-        text.parse()
+        text.to_ascii_lowercase().parse()
     }
 }
 

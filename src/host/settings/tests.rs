@@ -163,13 +163,15 @@ fn backups_are_on_by_default_and_can_be_set_or_switched_off() {
     assert_eq!((seconds(&plain), plain.backup.keep.get()), (Some(3600), 3));
     // The first release refuses sections that it does not know.
     assert!(!plain.text().unwrap().contains("backup"));
-    for (interval, expected) in [("30 m", Some(1800)), ("off", None)] {
+    for (interval, expected) in [("30 m", Some(1800)), ("5M", Some(300)), ("off", None)] {
         let text = format!("{FULL}[backup]\ninterval = '{interval}'\nkeep = 5\n");
         let config = parse(&text, &[]).unwrap();
         assert_eq!((seconds(&config), config.backup.keep.get()), (expected, 5));
         assert_eq!(parse(&config.text().unwrap(), &[]).unwrap(), config);
     }
     assert!(complaint(&format!("{FULL}[backup]\nkeep = 0\n"), &[]).contains("nonzero"));
+    let flag = "5M".parse::<super::backup::Interval>();
+    assert!(flag.unwrap_err().contains("'5m' for minutes"));
 }
 
 #[test]

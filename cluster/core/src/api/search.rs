@@ -3,9 +3,9 @@
 mod candidate;
 mod field;
 mod layout;
+mod mistakes;
 #[cfg(test)]
 mod tests;
-mod warnings;
 
 use enfilade_placement::BucketId;
 use enfilade_query::{Predicate, Timestamp};
@@ -68,10 +68,31 @@ impl Filter {
         })
     }
 
-    /// Describes the parts of the expression that are valid, but unlikely to mean what was typed.
+    /// Like [`Self::new`], for a new request, in which `\*` and `\?` stand for `*` and `?`. Also
+    /// returns the condition to store or send.
+    ///
+    /// # Errors
+    /// Also when a part of the expression is valid, but unlikely to mean what was typed.
+    pub fn of_typed(typed: &Condition) -> Result<(Self, Condition), InvalidExpression> {
+        let with = |expression| Condition {
+            expression,
+            ..typed.clone()
+        };
+        let condition = with(mistakes::unescape(&typed.expression));
+        let filter = Self::new(&condition)?;
+        let found = match condition == *typed {
+            true => mistakes::of(&filter),
+            false => mistakes::of(&Self::new(&with(mistakes::mask(&typed.expression)))?),
+        };
+        match found.is_empty() {
+            true => Ok((filter, condition)),
+            false => Err(InvalidExpression(found.join(". Also, "))),
+        }
+    }
+
+    /// Describes the texts that miss keys or values whose accents are stored in another form.
     pub fn warnings(&self) -> Vec<String> {
-        let of = |predicate| warnings::of(predicate, &self.fields, &self.tiers);
-        self.predicate.as_ref().map(of).unwrap_or_default()
+        mistakes::accents(self)
     }
 
     /// Whether the expression has a form that a partition of level 2 would refuse.

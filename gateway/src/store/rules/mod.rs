@@ -6,6 +6,7 @@ pub(crate) mod inline;
 pub(crate) mod lifecycle;
 pub(crate) mod lock;
 pub(crate) mod notification;
+pub(crate) mod prefixes;
 pub(crate) mod replication;
 pub(crate) mod tiering;
 

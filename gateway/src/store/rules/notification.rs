@@ -103,6 +103,12 @@ impl Subscriptions {
         names
     }
 
+    /// The prefix and the suffix of each subscription.
+    pub(crate) fn filters(&self) -> impl Iterator<Item = &str> {
+        let all = self.0.iter();
+        all.flat_map(|one| [one.prefix.as_str(), one.suffix.as_str()])
+    }
+
     /// The first subscription of a webhook that matches an event.
     pub(crate) fn find(&self, webhook: &str, event: &str, key: &str) -> Option<&Subscription> {
         self.0.iter().find(|one| {

@@ -5,6 +5,7 @@ use enfilade_core::api::work::Queue;
 use enfilade_gateway::jobs::{self, JobReport, JobSpec, JobState};
 use enfilade_gateway::remotes::{self, RemoteKind};
 use enfilade_gateway::replication::{self, Rule, Rules};
+use enfilade_host::parse;
 use tokio::time::timeout;
 
 use super::catalog::bucket_id;
@@ -111,6 +112,7 @@ async fn set(
     Json(mut request): Json<SetReplication>,
 ) -> Reply<ReplicationStatus> {
     cluster.require_level_2("replication").await?;
+    request.prefix = parse::prefix(&request.prefix).map_err(AdminError::bad_request)?;
     let bucket = bucket_id(&*cluster.view().await?, &name)?;
     let documents = cluster.documents().await?;
     let mut rules = Rules(Vec::new());

@@ -30,6 +30,8 @@ pub(super) async fn start(
     let bucket = bucket_id(&view, &name)?;
     let refusal = |cause: &str| format!("cannot roll back bucket {name}: {cause}");
     let to_ms = parse::time_ms(&to).map_err(|cause| AdminError::bad_request(refusal(&cause)))?;
+    let prefix =
+        parse::prefix(&prefix).map_err(|cause| AdminError::bad_request(refusal(&cause)))?;
     if prefix.len() > KEY_LEN_MAX {
         let cause = "the prefix is longer than any key";
         return Err(AdminError::bad_request(refusal(cause)));

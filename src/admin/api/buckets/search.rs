@@ -8,6 +8,7 @@ use enfilade_core::env::Env;
 use enfilade_gateway::kms::Kms;
 use enfilade_gateway::search::{Requester, SearchRequest};
 use enfilade_gateway::{Gateway, GatewaySettings};
+use enfilade_host::parse;
 use enfilade_iam::Caller;
 use enfilade_storage_node::client::in_process::LocalNodes;
 use http::header::CONTENT_TYPE;
@@ -34,7 +35,7 @@ pub(in crate::api) fn routes() -> Vec<Route> {
             .returns::<SearchPage>()
             .fails(
                 400,
-                "The expression, the limit or the page token is invalid.",
+                "The expression, the prefix, the limit or the page token is invalid.",
             )
             .fails(409, "The cluster is below level 2.")
             .fails(
@@ -47,9 +48,10 @@ pub(in crate::api) fn routes() -> Vec<Route> {
 async fn search(
     cluster: Cluster,
     mut parts: Parts,
-    Json(request): Json<SearchRequest>,
+    Json(mut request): Json<SearchRequest>,
 ) -> Result<Response, AdminError> {
     cluster.require_level_2("search").await?;
+    request.prefix = parse::prefix(&request.prefix).map_err(AdminError::bad_request)?;
     let (caller, client) = (
         parts.extensions.remove::<Caller>(),
         parts.extensions.get::<Client>(),

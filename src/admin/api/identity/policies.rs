@@ -105,8 +105,11 @@ async fn add(cluster: Cluster, Json(new): Json<model::AddPolicy>) -> Reply<model
         replace,
     } = &new;
     check_name(POLICY, name)?;
-    let policy = Policy::parse(document, PolicyKind::Identity)
-        .map_err(|error| AdminError::bad_request(format!("invalid policy {name}: {error}")))?;
+    let invalid = |error| AdminError::bad_request(format!("invalid policy {name}: {error}"));
+    let policy = Policy::parse(document, PolicyKind::Identity).map_err(invalid)?;
+    if let Some(error) = policy.idle_denial() {
+        return Err(invalid(error));
+    }
     let document = document.trim_start_matches('\u{feff}');
     edit(&cluster, |transaction| {
         check_editable(transaction.directory, name)?;

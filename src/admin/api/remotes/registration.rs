@@ -10,6 +10,7 @@ use enfilade_core::api::residency::RemoteId;
 use enfilade_core::api::root::{RootRefusal, RootView};
 use enfilade_core::env::Env;
 use enfilade_gateway::remotes::{self, Remote, RemoteKind};
+use enfilade_host::parse;
 use enfilade_remote::webhook::Webhook;
 use enfilade_remote::{Location, Marker, RemoteError, TierStore};
 use futures::TryStreamExt as _;
@@ -43,7 +44,7 @@ pub(super) async fn add(
     cluster.require_level_2(&format!("a {noun}")).await?;
     check_level(&cluster, &settings).await?;
     let failed = |error: RemoteError| refusal(error.context(format!("cannot add {noun} {name}")));
-    let location: Location = url.parse().map_err(failed)?;
+    let location = location(url).map_err(failed)?;
     let kind = match (of, &location) {
         (Collection::Tiers, _) => RemoteKind::Tier,
         (Collection::Others, Location::Webhook(_)) => RemoteKind::Webhook,
@@ -256,9 +257,17 @@ fn is_within(inner: &Remote, outer: &Remote) -> bool {
             .any(holds)
 }
 
+/// Parses a URL. The part below a bucket is a prefix of keys, and is written like any other.
+fn location(url: &str) -> Result<Location, RemoteError> {
+    match url.parse()? {
+        location @ (Location::Folder(_) | Location::Webhook(_)) => Ok(location),
+        _ => parse::prefix(url).map_err(RemoteError::Rejected)?.parse(),
+    }
+}
+
 fn apply(cluster: &Cluster, remote: &mut Remote, new: &RemoteSettings) -> Result<(), RemoteError> {
     if let Some(url) = &new.url {
-        remote.set_location(url.parse()?);
+        remote.set_location(location(url)?);
     }
     let endpoint = &mut remote.endpoint;
     for (field, value) in [

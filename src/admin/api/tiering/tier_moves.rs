@@ -8,6 +8,7 @@ use enfilade_core::env::{self, Env};
 use enfilade_gateway::jobs::{JobSpec, MoveAction};
 use enfilade_gateway::remotes::{self, Remote, RemoteKind};
 use enfilade_gateway::search;
+use enfilade_host::parse;
 
 use crate::api::buckets::catalog::bucket_id;
 use crate::api::cluster::jobs;
@@ -33,7 +34,8 @@ async fn start(cluster: Cluster, Json(request): Json<TierMoveRequest>) -> Reply<
             "only a recall can drop remote copies",
         ));
     }
-    if request.prefix.len() > KEY_LEN_MAX {
+    let prefix = parse::prefix(&request.prefix).map_err(AdminError::bad_request)?;
+    if prefix.len() > KEY_LEN_MAX {
         let text = format!("the prefix is longer than {KEY_LEN_MAX} bytes");
         return Err(AdminError::bad_request(text));
     }
@@ -57,7 +59,7 @@ async fn start(cluster: Cluster, Json(request): Json<TierMoveRequest>) -> Reply<
     };
     let spec = JobSpec::Move {
         bucket,
-        prefix: request.prefix,
+        prefix,
         condition,
         action: request.action,
         tier: tier.map(|tier| tier.id),
@@ -79,15 +81,15 @@ async fn condition(
         let text = "the search expression is empty; omit it to move every object";
         return Err(AdminError::bad_request(text));
     }
-    let condition = search::condition(documents, expression, Env::real().clock.wall_ms());
-    let check = move || match Filter::new(&condition).map_err(AdminError::bad_request)? {
-        filter if filter.needs_level_3() && Level::new(level) < Level::THIRD => {
+    let typed = search::condition(documents, expression, Env::real().clock.wall_ms());
+    let check = move || match Filter::of_typed(&typed).map_err(AdminError::bad_request)? {
+        (filter, _) if filter.needs_level_3() && Level::new(level) < Level::THIRD => {
             Err(AdminError::conflict(search::NEEDS_LEVEL_3))
         }
-        filter if filter.needs_level_4() && Level::new(level) < Level::FOURTH => {
+        (filter, _) if filter.needs_level_4() && Level::new(level) < Level::FOURTH => {
             Err(AdminError::conflict(search::NEEDS_LEVEL_4))
         }
-        _ => Ok(condition),
+        (_, condition) => Ok(condition),
     };
     let checked = env::spawn_blocking(check).await;
     checked.map_err(AdminError::internal)?

@@ -9,6 +9,7 @@ use enfilade_gateway::LIFECYCLE_KIND;
 use enfilade_gateway::jobs::{self, JobSpec};
 use enfilade_gateway::remotes::{self, RemoteKind};
 use enfilade_gateway::tiering::rules::{Allowance, Fill, Policy, Rule, Shortage, Watermarks};
+use enfilade_host::parse;
 use enfilade_placement::{BucketId, RequestId};
 use tokio::time::timeout;
 
@@ -61,8 +62,14 @@ async fn list(cluster: Cluster) -> Reply<model::Rules> {
 
 async fn change(
     cluster: Cluster,
-    Json(request): Json<model::ChangeRules>,
+    Json(mut request): Json<model::ChangeRules>,
 ) -> Reply<model::RulesChanged> {
+    match &mut request.change {
+        Change::Set(model::Rule { prefix, .. }) | Change::Pin(model::Prefix { prefix, .. }) => {
+            *prefix = parse::prefix(prefix).map_err(AdminError::bad_request)?;
+        }
+        Change::Remove(old) | Change::Unpin(old) => old.prefix = parse::unescape(&old.prefix),
+    }
     cluster.require_level_2("tiering").await?;
     let (name, prefix) = request.change.target();
     let view = timeout(FACTS_TIMEOUT, cluster.view()).await??;

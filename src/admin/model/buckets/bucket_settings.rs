@@ -199,7 +199,7 @@ pub struct Estimate {
 pub struct RollbackRequest {
     /// The time in UTC, such as `2026-01-31T14:05:00Z`.
     pub to: String,
-    /// The prefix of the keys.
+    /// The prefix of the keys. A literal star is written `\*`; a bare one is refused.
     #[serde(default)]
     pub prefix: String,
     /// Counts the keys that would change and the bytes that would be copied, and changes nothing.

@@ -63,6 +63,7 @@ pub struct Destination {
 pub struct SetReplication {
     /// The destinations. Without any, the configuration is deleted.
     pub remotes: Vec<String>,
+    /// A literal star is written `\*`; a bare one is refused.
     #[serde(default)]
     pub prefix: String,
     #[serde(default)]

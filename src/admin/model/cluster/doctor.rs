@@ -20,7 +20,7 @@ pub struct Diagnosis {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Finding {
     pub severity: Severity,
-    /// `nodes`, `ports`, `clocks`, `kernel`, `devices`, `limits`, `policies` or `keys`.
+    /// `nodes`, `ports`, `clocks`, `kernel`, `devices`, `limits`, `policies`, `rules` or `keys`.
     pub check: String,
     pub problem: String,
     /// The enclosures, hosts or folders that have the problem.

@@ -13,6 +13,7 @@ pub struct TierMoveRequest {
     #[schema(value_type = foreign::MoveAction)]
     pub action: MoveAction,
     pub bucket: String,
+    /// A literal star is written `\*`; a bare one is refused.
     #[serde(default)]
     pub prefix: String,
     /// A search expression, which limits the job to the current versions that match it.

@@ -46,6 +46,7 @@ pub struct Rules {
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ChangeRules {
+    /// A literal star in its prefix is written `\*`; a new rule or pin with a bare one is refused.
     pub change: Change,
     /// Stores nothing, and starts a job that counts the data that would move.
     #[serde(default)]

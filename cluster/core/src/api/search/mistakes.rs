@@ -1,11 +1,16 @@
 //! Finds the parts of a valid expression that cannot mean what was typed.
 
-use enfilade_query::{Clause, Predicate, Test, Timestamp, Value};
+use enfilade_query::{Clause, Test, Timestamp, Value};
 
+use super::Filter;
 use super::field::{Field, shown};
 use crate::api::residency::RemoteId;
 
-const WARNINGS_MAX: usize = 8;
+const REMARKS_MAX: usize = 8;
+
+/// Stand in for `\*` and `\?` while mistakes are sought.
+const STAR_MASK: &str = "\u{2217}";
+const QUESTION_MASK: &str = "\u{2047}";
 
 const LOCATIONS: [&str; 3] = ["local", "premigrated", "migrated"];
 
@@ -17,25 +22,71 @@ const EXTENSIONS: [(&str, &str); 4] = [
     ("aif", "aiff"),
 ];
 
-pub(super) fn of(
-    predicate: &Predicate,
-    fields: &[Field],
-    tiers: &[(RemoteId, String)],
-) -> Vec<String> {
-    let mut warnings = Vec::new();
-    if predicate.truncates(&|column| matches!(fields[column].sample(), Value::Int(_))) {
-        let text = "a division of integers drops the remainder, so 16/9 is 1; for a fraction, \
-                    write 16.0/9, or 1.0 * a / b";
-        warnings.push(text.to_owned());
+/// Replaces the escapes of a typed expression by their meaning.
+pub(super) fn unescape(typed: &str) -> String {
+    typed.replace(r"\*", "*").replace(r"\?", "?")
+}
+
+/// Replaces them by characters that do not look like wildcards.
+pub(super) fn mask(typed: &str) -> String {
+    let masked = typed.replace(r"\*", STAR_MASK);
+    masked.replace(r"\?", QUESTION_MASK)
+}
+
+fn unmask(masked: &str) -> String {
+    let typed = masked.replace(STAR_MASK, r"\*");
+    typed.replace(QUESTION_MASK, r"\?")
+}
+
+/// Describes the mistakes of an expression, each with the spellings of its possible meanings.
+pub(super) fn of(filter: &Filter) -> Vec<String> {
+    let mut mistakes = remarks(filter, |clause, field, name| {
+        of_clause(clause, field, name, &filter.tiers).map(|mistake| unmask(&mistake))
+    });
+    let is_integer = |column: usize| matches!(filter.fields[column].sample(), Value::Int(_));
+    if (filter.predicate.as_ref()).is_some_and(|it| it.truncates(&is_integer)) {
+        let text = "a division of integers drops the remainder, so 16/9 is 1; write 16.0/9 or \
+                    1.0 * a / b for a fraction, and INT(1.0 * a / b) to drop it";
+        mistakes.push(text.to_owned());
     }
+    mistakes
+}
+
+/// An accent can be part of its letter, or follow it as a character of its own. An exact test is
+/// often what is meant, so this is no mistake.
+pub(super) fn accents(filter: &Filter) -> Vec<String> {
+    remarks(filter, |clause, _, name| match &clause.value {
+        Value::String(text)
+            if matches!(clause.test, Test::Equal | Test::Like)
+                && enfilade_query::has_other_form(text) =>
+        {
+            Some(format!(
+                "'{0}' misses text that stores its accents in another form, as macOS can; write \
+                 {name} ILIKE '{0}'",
+                shown(text)
+            ))
+        }
+        _ => None,
+    })
+}
+
+/// The distinct remarks on the clauses, each of which comes with its field and the field's name.
+fn remarks(
+    filter: &Filter,
+    remark: impl Fn(&Clause, &Field, &str) -> Option<String>,
+) -> Vec<String> {
+    let mut all = Vec::new();
+    let Some(predicate) = &filter.predicate else {
+        return all;
+    };
     for clause in predicate.clauses() {
         let name = shown(&predicate.columns()[clause.column]);
-        let found = of_clause(clause, &fields[clause.column], &name, tiers);
-        if warnings.len() < WARNINGS_MAX {
-            warnings.extend(found.filter(|found| !warnings.contains(found)));
+        let found = remark(clause, &filter.fields[clause.column], &name);
+        if all.len() < REMARKS_MAX {
+            all.extend(found.filter(|found| !all.contains(found)));
         }
     }
-    warnings
+    all
 }
 
 fn of_clause(
@@ -50,7 +101,7 @@ fn of_clause(
             "a comparison with NULL is never true; write {name} IS NULL, or IS NOT NULL"
         )),
         (Value::String(text), _) if matches!(test, Test::Like | Test::LikeIgnoringCase) => {
-            of_pattern(name, text, test)
+            of_pattern(text)
         }
         (value, _) if clause.is_day => of_day(name, test, value),
         (value, Value::Timestamp(_)) => of_time(name, test, value),
@@ -61,7 +112,8 @@ fn of_clause(
             let is_text = matches!(field, Field::Tag(_) | Field::Meta(_));
             let (_, text) = (Value::number(text).filter(|_| is_text)?, shown(text));
             Some(format!(
-                "{name} is ordered as text, in which '9' follows '10'; write {text} without quotes"
+                "{name} is ordered as text, in which '9' follows '10'; write {text} without \
+                 quotes, or CAST({name} AS STRING) to order it as text"
             ))
         }
         (Value::String(text), _) if Value::number(text.trim()).is_none() => Some(format!(
@@ -108,24 +160,28 @@ fn of_time(name: &str, test: Test, value: &Value<'_>) -> Option<String> {
              DATE({name}) = DATE(UTCNOW()) for today"
         ));
     };
-    let operator = if test == Test::Equal { "=" } else { "<=" };
     let day = time.to_string();
+    let whole = match test {
+        Test::Equal => format!("DATE({name}) = '{day:.10}'"),
+        _ => format!("DATE({name}) <= '{day:.10}' (or >)"),
+    };
     (test != Test::From).then(|| {
         format!(
-            "'{day:.10}' is the midnight that begins that day in UTC; for the whole day, compare \
-             DATE({name}), as in DATE({name}) {operator} '{day:.10}'"
+            "'{day:.10}' is the midnight that begins that day in UTC; write {whole} for the \
+             whole day, and '{day:.10}T00:00Z' for that moment"
         )
     })
 }
 
-fn of_pattern(name: &str, pattern: &str, test: Test) -> Option<String> {
-    if pattern.contains('*') || pattern.contains('?') && !pattern.contains('%') {
-        let right = like(pattern);
-        return Some(format!(
-            "* and ? are ordinary characters in LIKE, whose wildcards are % and _; write '{right}'"
-        ));
-    }
-    of_accents(name, pattern).filter(|_| test == Test::Like)
+fn of_pattern(pattern: &str) -> Option<String> {
+    let is_glob = pattern.contains('*') || pattern.contains('?') && !pattern.contains('%');
+    is_glob.then(|| {
+        format!(
+            "the wildcards of LIKE are % and _; write '{}', or \\* and \\? for those characters \
+             themselves",
+            like(pattern)
+        )
+    })
 }
 
 fn of_constant(
@@ -138,7 +194,10 @@ fn of_constant(
     let right = match field {
         _ if text.contains('*') || text.starts_with('%') || text.ends_with("/%") => {
             let right = like(text);
-            return Some(format!("= has no wildcards; write {name} LIKE '{right}'"));
+            return Some(format!(
+                "= has no wildcards; write {name} LIKE '{right}', or CAST({name} AS STRING) to \
+                 compare exactly this text"
+            ));
         }
         Field::Location if !LOCATIONS.contains(&lower.as_str()) => LOCATIONS.join("', or '"),
         Field::Location => lower,
@@ -154,7 +213,7 @@ fn of_constant(
             usual.map_or(plain, |(_, usual)| usual).to_owned()
         }
         Field::Extracted(field, _) if field == "file.type" => lower.replace("/jpg", "/jpeg"),
-        _ => return of_accents(name, text),
+        _ => return None,
     };
     let describe = || {
         format!(
@@ -164,17 +223,6 @@ fn of_constant(
         )
     };
     (right != text).then(describe)
-}
-
-/// An accent can be part of its letter, or follow it as a character of its own.
-fn of_accents(name: &str, text: &str) -> Option<String> {
-    enfilade_query::has_other_form(text).then(|| {
-        format!(
-            "'{0}' misses text that stores its accents in another form, as macOS can; write \
-             {name} ILIKE '{0}'",
-            shown(&text)
-        )
-    })
 }
 
 /// A pattern of the shell as one of `LIKE`.
@@ -191,9 +239,16 @@ fn like(pattern: &str) -> String {
 mod tests {
     use crate::api::search::{Condition, Filter};
 
+    fn typed(expression: &str) -> Condition {
+        Condition {
+            expression: expression.to_owned(),
+            ..Condition::default()
+        }
+    }
+
     #[test]
-    fn a_likely_mistake_gets_the_right_form_and_a_plain_expression_gets_none() {
-        let table = "
+    fn a_likely_mistake_is_refused_with_the_right_form_which_is_accepted() {
+        let table = r"
             modified = '2026-12-28' => DATE(modified) = '2026-12-28'
             modified <= DATE '2026-12-28' => DATE(modified) <= '2026-12-28'
             '2026-12-28' >= modified => DATE(modified) <=
@@ -206,7 +261,11 @@ mod tests {
             key NOT LIKE '*.jpg' => '%.jpg'
             key ILIKE 'a?.jpg' => 'a_.jpg'
             key = '*.jpg' => key LIKE '%.jpg'
-            key LIKE '%Café%' => key ILIKE '%Café%'
+            key LIKE '*\*.jpg' => '%\*.jpg'
+            key LIKE '%\*' OR key ILIKE 'why\?' OR tags.rating = '\*\*' =>
+            key LIKE '\*\%' ESCAPE '\' OR CAST(tags.sign AS STRING) = '%' =>
+            modified = '2026-12-28T00:00Z' AND CAST(tags.take AS STRING) > '9' =>
+            INT(1.0 * size / 1000) = 3 AND key LIKE '%Café%' =>
             location IN ('Local') => 'local'
             location = 'cloud' => 'migrated'
             class <> 'standard' => 'STANDARD'
@@ -223,14 +282,30 @@ mod tests {
             size = '1000' AND size > 10/2 AND video.duration / 60 > 1.0 * size / 3 =>";
         for line in table.trim().lines() {
             let (expression, expected) = line.split_once(" =>").unwrap();
-            let condition = Condition {
-                expression: expression.to_owned(),
-                ..Condition::default()
-            };
-            let found = Filter::new(&condition).unwrap().warnings();
-            let is_right = found.iter().all(|one| one.contains(expected.trim()));
-            let count = usize::from(!expected.is_empty());
-            assert!(is_right && found.len() == count, "{line}: {found:?}");
+            let refusal = Filter::of_typed(&typed(expression)).err();
+            let refusal = refusal.map(|it| it.to_string());
+            assert_eq!(
+                refusal.is_some(),
+                !expected.is_empty(),
+                "{line}: {refusal:?}"
+            );
+            let refusal = refusal.unwrap_or_default();
+            assert!(refusal.contains(expected.trim()), "{line}: {refusal}");
+            // A job that was stored with it still runs.
+            assert!(expected.is_empty() || Filter::new(&typed(expression)).is_ok());
         }
+    }
+
+    #[test]
+    fn an_escaped_character_is_stored_as_itself() {
+        let (_, stored) = Filter::of_typed(&typed(r"key IN ('a\*', 'b\?', 'c\\*\d')")).unwrap();
+        assert_eq!(stored.expression, r"key IN ('a*', 'b?', 'c\*\d')");
+    }
+
+    #[test]
+    fn an_exact_test_of_an_accent_runs_with_a_warning() {
+        let warnings = |expression| Filter::of_typed(&typed(expression)).unwrap().0.warnings();
+        assert!(warnings("key LIKE '%Café%'")[0].contains("key ILIKE '%Café%'"));
+        assert!(warnings("key ILIKE '%café%' AND key LIKE '%東京%'").is_empty());
     }
 }
