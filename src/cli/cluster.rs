@@ -45,8 +45,8 @@ pub enum ClusterCommand {
     Tls(TlsCommand),
     /// Lets expiry and retention follow a clock that has jumped ahead. Check the date first.
     ///
-    /// A cluster with one metadata replica asks for this after a jump of over an hour. All that is
-    /// due at the new time is then erased.
+    /// A cluster with one metadata replica asks for this after a jump of over an hour, or a stop of
+    /// over four days. All that is due at the new time is then erased.
     ConfirmClock(AdminArgs),
 }
 

@@ -1,7 +1,8 @@
-//! Pinned bytes of the readings of clocks (level 4).
+//! Pinned bytes of the readings of clocks (level 4), and of the trusted time (level 5).
 
 use super::Lines;
-use crate::api::clocks::ClockReading;
+use crate::api::clocks::{ClockReading, TrustedTime, trusted_key};
+use crate::api::command::GroupTime;
 use crate::api::level::Level;
 use crate::call::{Answer, Call};
 
@@ -19,4 +20,17 @@ fn the_calls_about_clocks_stay_as_they_are() {
     lines.add("clock-answer", &Answer::Clock(reading));
     lines.add("agreed-time-answer", &Answer::AgreedTime(3));
     lines.compare("level4-clocks.txt");
+}
+
+#[test]
+fn the_trusted_time_stays_as_it_is() {
+    let mut lines = Lines::default();
+    let time = TrustedTime {
+        ms: 300,
+        root_time: GroupTime(2),
+        is_after_stop: true,
+    };
+    lines.add("key", &trusted_key());
+    lines.add("trusted-time", &time);
+    lines.compare("level5-clocks.txt");
 }

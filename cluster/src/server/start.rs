@@ -12,6 +12,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::admission::AdmissionLimit;
+use super::clocks::{self, Clocks};
 use super::device::{DeviceMonitor, DeviceStatusCache};
 use super::exports::Exports;
 use super::qos::QosTable;
@@ -104,6 +105,8 @@ pub struct Storage {
     pub rows: Arc<dyn StateStore>,
     /// RocksDB, and the device that it is on.
     rocks: Option<(Arc<Database>, Device)>,
+    /// When the storage was last written before it was opened, in milliseconds of Unix time.
+    last_write_ms: Option<u64>,
 }
 
 impl Storage {
@@ -113,6 +116,7 @@ impl Storage {
             logs,
             rows,
             rocks: None,
+            last_write_ms: None,
         }
     }
 
@@ -133,12 +137,15 @@ impl Storage {
             // Opening the database needs free space; the reserve exists for this.
             device.release()?;
         }
-        let database = Database::open(settings.dir.join("db"), settings.storage.clone())?;
+        let folder = settings.dir.join("db");
+        let last_write_ms = clocks::last_write_ms(&folder);
+        let database = Database::open(folder, settings.storage.clone())?;
         let database = Arc::new(database);
         Ok(Self {
             logs: Arc::clone(&database) as _,
             rows: Arc::clone(&database) as _,
             rocks: Some((database, device)),
+            last_write_ms,
         })
     }
 }
@@ -241,7 +248,7 @@ impl MetadataService {
             probes: Probes::default(),
             reads: ReadWatermarks::default(),
             roles: RoleTracker::default(),
-            clocks: super::clocks::Clocks::default(),
+            clocks: Clocks::new(storage.last_write_ms),
             proposals,
             room,
             searches: super::search::Searches::default(),

@@ -1,6 +1,7 @@
 //! Clocks that deviate from the time by which the cluster erases data (PROTOCOLS 3).
 
-use enfilade_core::api::clocks::{DEVIATION_MAX, agreed_ms};
+use enfilade_core::api::clocks::{DEVIATION_MAX, TrustedTime, agreed_ms, trusted_key};
+use enfilade_core::api::encoding::decode;
 use enfilade_placement::PartitionId;
 
 use super::{Facts, duration};
@@ -20,7 +21,14 @@ pub(super) fn wrong(facts: &Facts) -> Vec<WrongClock> {
         .collect()
 }
 
-pub(super) fn reason(clock: &WrongClock) -> String {
+/// Whether the jump that awaits confirmation was found at a start.
+fn is_after_stop(facts: &Facts) -> bool {
+    let document = facts.documents.get(&trusted_key());
+    let time = document.and_then(|it| decode::<TrustedTime>(&it.body).ok());
+    time.is_some_and(|time| time.is_after_stop)
+}
+
+pub(super) fn reason(clock: &WrongClock, facts: &Facts) -> String {
     let id = clock.enclosure;
     let by = duration(clock.ahead_seconds.unsigned_abs());
     let side = match clock.ahead_seconds > 0 {
@@ -28,6 +36,11 @@ pub(super) fn reason(clock: &WrongClock) -> String {
         false => "behind",
     };
     match clock.jumped {
+        true if is_after_stop(facts) => format!(
+            "enclosure {id} started with a date {by} after the cluster last ran, and expiry and \
+             retention count no stop of over four days: correct the clock, or run `enfilade \
+             cluster confirm-clock` if it is right"
+        ),
         true => format!(
             "the clock of enclosure {id} has jumped ahead by {by}, and expiry and retention do not \
              follow it: correct the clock, or run `enfilade cluster confirm-clock` if it is right"
@@ -41,7 +54,11 @@ pub(super) fn reason(clock: &WrongClock) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
     use enfilade_core::api::clocks::ClockReading;
+    use enfilade_core::api::document::Document;
+    use enfilade_core::api::encoding::encode;
     use enfilade_placement::EnclosureId;
 
     use super::*;
@@ -57,7 +74,8 @@ mod tests {
             };
             facts.clocks.insert(EnclosureId::new(id), reading);
         }
-        wrong(&facts).iter().map(reason).collect()
+        let wrong = wrong(&facts);
+        wrong.iter().map(|clock| reason(clock, &facts)).collect()
     }
 
     #[test]
@@ -74,5 +92,29 @@ mod tests {
             "{found:?}"
         );
         assert!(reasons(1, &[(60, 9)])[0].contains("confirm-clock"));
+    }
+
+    #[test]
+    fn a_long_stop_is_told_from_a_jump() {
+        let clock = WrongClock {
+            enclosure: 1,
+            ahead_seconds: 5 * 86_400,
+            jumped: true,
+        };
+        for (is_after_stop, words) in [(true, "started with a date"), (false, "has jumped")] {
+            let time = TrustedTime {
+                is_after_stop,
+                ..TrustedTime::default()
+            };
+            let body = encode(&time).into();
+            let documents = [(trusted_key(), Document { revision: 1, body })];
+            let facts = Facts {
+                documents: Arc::new(documents.into_iter().collect()),
+                ..Facts::default()
+            };
+            let reason = reason(&clock, &facts);
+            assert!(reason.contains(words), "{reason}");
+            assert!(reason.contains("`enfilade cluster confirm-clock`"));
+        }
     }
 }

@@ -64,7 +64,7 @@ pub(super) fn failures(
     found.extend(leaderless.map(|child| no_leader(&child)));
     found.extend(status.meta_devices.iter().flat_map(device_failures));
     for clock in &status.wrong_clocks {
-        let reason = super::clocks::reason(clock);
+        let reason = super::clocks::reason(clock, facts);
         found.push(codes::WRONG_CLOCK.of(enclosure_subject(clock.enclosure), reason));
     }
     found.extend(data_failures(status));

@@ -6,6 +6,7 @@ use std::time::Duration;
 use enfilade_placement::EnclosureId;
 use serde::{Deserialize, Serialize};
 
+use super::command::GroupTime;
 use super::document::DocumentKey;
 
 /// A clock that differs by more than this from the agreed time is wrong.
@@ -52,6 +53,31 @@ pub fn agreed_ms(readings: &ClockReadings, voters: &[EnclosureId]) -> Option<u64
 /// is the time before the jump, in decimal. Deleting it confirms the jump.
 pub fn jump_key() -> DocumentKey {
     DocumentKey::cluster("clock-jump", "")
+}
+
+/// The document that holds an encoded [`TrustedTime`]. Requires level 5.
+pub fn trusted_key() -> DocumentKey {
+    DocumentKey::cluster("trusted-time", "")
+}
+
+/// The latest time that the cluster has trusted. It is tied to root's time, which runs only while
+/// the cluster does, so it also tells when the cluster stopped or crashed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct TrustedTime {
+    /// The time, in milliseconds of Unix time.
+    pub ms: u64,
+    /// Root's time at that moment.
+    pub root_time: GroupTime,
+    /// Whether a jump awaits confirmation that was found at a start, not while the replica ran.
+    pub is_after_stop: bool,
+}
+
+impl TrustedTime {
+    /// The trusted time at a later time of root.
+    pub const fn ms_at(self, root_time: GroupTime) -> u64 {
+        let elapsed = root_time.0.saturating_sub(self.root_time.0);
+        self.ms.saturating_add(elapsed)
+    }
 }
 
 #[cfg(test)]

@@ -3,16 +3,18 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use enfilade_core::api::clocks::jump_key;
+use enfilade_core::api::clocks::{TrustedTime, jump_key, trusted_key};
 use enfilade_core::testing::until;
-use enfilade_placement::{BlobId, BucketId, PartitionId, RequestId};
+use enfilade_placement::{BlobId, BucketId, PartitionId, Profile, RequestId};
 
 use super::harness::{Cluster, FIRST};
 use crate::api::MetadataClient as _;
 use crate::api::command::{Conditions, KeyOp, NewObject, Outcome, Position, Refusal, WriteRequest};
 use crate::api::document::{DocumentEdit, DocumentQuery};
+use crate::api::encoding::decode;
 use crate::api::extension::Amendment;
 use crate::api::key::ObjectKey;
+use crate::api::level::Level;
 use crate::api::record::{Attributes, Blob, Lock, Place};
 use crate::api::root::RootCommand;
 use crate::env::Env;
@@ -124,6 +126,27 @@ async fn is_jump_recorded(cluster: &Cluster) -> bool {
     page.unwrap().entries.iter().any(|entry| entry.1.is_some())
 }
 
+async fn confirm(cluster: &Cluster) {
+    let confirm = RootCommand::EditDocuments {
+        edits: vec![DocumentEdit::delete(jump_key())],
+        expected: None,
+    };
+    cluster.root(confirm).await;
+}
+
+async fn stored_time(cluster: &Cluster) -> Option<TrustedTime> {
+    let query = DocumentQuery::Get(trusted_key());
+    let mut page = cluster.client().documents(query).await.unwrap();
+    Some(decode(&page.entries.pop()?.1?.body).unwrap())
+}
+
+/// Kills the only replica, and starts it with its clock so many days ahead.
+async fn restart_at(cluster: &mut Cluster, days: i64) {
+    cluster.kill(1).await;
+    cluster.set_clock(1, days);
+    cluster.revive(1).await;
+}
+
 #[tokio::test(start_paused = true)]
 async fn only_a_majority_of_the_clocks_ends_a_retention() {
     let cluster = Cluster::start(3).await;
@@ -131,6 +154,10 @@ async fn only_a_majority_of_the_clocks_ends_a_retention() {
         cluster.enter(id).await;
     }
     let attempts = lock(&cluster).await;
+    until("the time is stored for a restore", async || {
+        stored_time(&cluster).await.is_some()
+    })
+    .await;
     for group in [FIRST, PartitionId::ROOT] {
         let leader = cluster.leader(group).await;
         cluster.set_clock(leader, 400);
@@ -173,13 +200,71 @@ async fn a_single_replica_follows_a_jump_only_once_it_is_confirmed() {
     until_agreed(&cluster, 0).await;
     assert!(cluster.service(1).read_clock().has_jumped());
 
-    let confirm = RootCommand::EditDocuments {
-        edits: vec![DocumentEdit::delete(jump_key())],
-        expected: None,
-    };
-    cluster.root(confirm).await;
+    confirm(&cluster).await;
     until_agreed(&cluster, 400).await;
     assert!(!is_jump_recorded(&cluster).await);
     write(&cluster, attempts[0].clone()).await.unwrap();
+    cluster.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_single_replica_counts_a_stop_of_four_days_and_takes_a_longer_one_for_a_jump() {
+    let mut cluster = Cluster::start(1).await;
+    let attempts = lock(&cluster).await;
+    until_agreed(&cluster, 0).await;
+    let first = stored_time(&cluster).await.unwrap();
+    restart_at(&mut cluster, 0).await;
+    until_agreed(&cluster, 0).await;
+    assert_eq!(stored_time(&cluster).await, Some(first), "a needless write");
+    for (days, agreed) in [(4, 4), (400, 4), (400, 4), (9, 4), (7, 7), (400, 7)] {
+        restart_at(&mut cluster, days).await;
+        assert_locked(&cluster, &attempts).await;
+        until_agreed(&cluster, agreed).await;
+        let has_jumped = days.cast_unsigned() != agreed;
+        assert_eq!(is_jump_recorded(&cluster).await, has_jumped, "{days}");
+        let stored = stored_time(&cluster).await.unwrap();
+        assert_eq!(stored.is_after_stop, has_jumped, "{days}");
+    }
+    confirm(&cluster).await;
+    until_agreed(&cluster, 400).await;
+    restart_at(&mut cluster, 400).await;
+    write(&cluster, attempts[0].clone()).await.unwrap();
+    cluster.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restart_neither_confirms_a_short_jump_nor_forgets_the_time_before_a_step_back() {
+    let mut cluster = Cluster::start(1).await;
+    until_agreed(&cluster, 0).await;
+    cluster.set_clock(1, 2);
+    until("it is recorded", async || is_jump_recorded(&cluster).await).await;
+    restart_at(&mut cluster, 2).await;
+    until_agreed(&cluster, 0).await;
+
+    restart_at(&mut cluster, -4000).await;
+    until("erasure follows the clock back", async || {
+        let agreed = cluster.service(1).agreed_ms();
+        agreed.is_ok_and(|ms| ms < in_days(0) - 3999 * DAY_MS)
+    })
+    .await;
+    tokio::time::sleep(Duration::from_secs(3)).await;
+    restart_at(&mut cluster, 3).await;
+    until_agreed(&cluster, 3).await;
+    assert!(!is_jump_recorded(&cluster).await);
+    cluster.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn below_level_5_a_start_goes_by_the_dates_of_the_files() {
+    let profile = Profile::new(4, 2).unwrap();
+    let mut cluster = Cluster::start_at(Level::FOURTH, profile, 1, |_| ()).await;
+    let attempts = lock(&cluster).await;
+    cluster.newest = Level::NEWEST;
+    for (days, agreed) in [(3, 3), (400, 0), (400, 0), (0, 0)] {
+        restart_at(&mut cluster, days).await;
+        assert_locked(&cluster, &attempts).await;
+        until_agreed(&cluster, agreed).await;
+    }
+    assert_eq!(stored_time(&cluster).await, None);
     cluster.stop().await;
 }
