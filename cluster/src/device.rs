@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use rustix::fs::{FallocateFlags, fallocate, statvfs};
 use rustix::io::Errno;
 
+use crate::raft::rocks::SMALL_FILES;
 use crate::settings::StorageSettings;
 
 /// The file that holds the reserve.
@@ -28,7 +29,8 @@ pub(crate) struct Device {
 /// A measurement of device usage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct Fill {
-    /// Bytes available to metadata, including those in use.
+    /// Bytes available to metadata, including those in use. They exclude the reserve, or the
+    /// working space of the database if that is larger.
     pub(crate) capacity: u64,
     /// Bytes in use by metadata.
     pub(crate) used: u64,
@@ -64,18 +66,18 @@ impl Device {
     }
 
     /// Measures the usage, with blocking I/O. Space taken by other users of the file system reduces
-    /// the capacity.
+    /// the capacity, and so does the `working` space that the database needs.
     ///
     /// # Errors
     /// When the folder or the file system cannot be queried.
-    pub(crate) fn measure(&self) -> io::Result<Fill> {
+    pub(crate) fn measure(&self, working: u64) -> io::Result<Fill> {
         let ballast = self.folder.join(BALLAST);
         let reserved = fs::metadata(&ballast).map_or(0, |file| allocated(&file));
         let used = bytes_in(&self.folder)?.saturating_sub(reserved);
         let free = free(&self.folder)?;
         let room = used.saturating_add(free).saturating_add(reserved);
         let reserve = self.reserve.min(room / RESERVE_PART);
-        let room = room.saturating_sub(reserve.max(reserved));
+        let room = room.saturating_sub(reserve.max(reserved).max(working));
         Ok(Fill {
             capacity: self.capacity.unwrap_or(u64::MAX).min(room),
             used,
@@ -115,6 +117,26 @@ impl Device {
             _ => Ok(()),
         }
     }
+}
+
+/// Whether an operation failed because its file system or quota is full. RocksDB tells that only in
+/// the text.
+pub(crate) fn is_out_of_space(error: &io::Error) -> bool {
+    let text = error.to_string();
+    text.contains("No space left on device") || text.contains("quota exceeded")
+}
+
+/// Whether a closed database may lack the free space to open, which turns its write-ahead log into
+/// tables. Blocks.
+pub(crate) fn is_too_full_to_open(database: &Path) -> io::Result<bool> {
+    let mut needed = SMALL_FILES;
+    for entry in fs::read_dir(database)? {
+        let entry = entry?;
+        if entry.path().extension().is_some_and(|it| it == "log") {
+            needed += entry.metadata()?.len();
+        }
+    }
+    Ok(free(database)? < needed)
 }
 
 /// A file's allocated bytes. RocksDB preallocates more than it has written.
@@ -174,26 +196,28 @@ mod tests {
         fs::create_dir(dir.path().join("db")).unwrap();
         fs::write(dir.path().join("db/file"), vec![7; 100_000]).unwrap();
         let device = device(dir.path(), Some(400_000), 1 << 20);
-        let before = device.measure().unwrap();
+        let before = device.measure(0).unwrap();
         assert_eq!((before.reserve, before.reserved), (1 << 20, 0));
         // File systems give more than was asked for.
         assert!((100_000..400_000).contains(&before.used), "{before:?}");
         assert_eq!(before.capacity, 400_000);
         assert_eq!(before.percent(), before.used * 100 / 400_000);
         device.set_aside(&before).unwrap();
-        let after = device.measure().unwrap();
+        let after = device.measure(0).unwrap();
         assert!(after.reserved >= 1 << 20, "{after:?}");
         assert_eq!((after.used, after.capacity), (before.used, 400_000));
         device.set_aside(&after).unwrap();
         device.release().unwrap();
         device.release().unwrap();
-        assert_eq!(device.measure().unwrap().reserved, 0);
+        assert_eq!(device.measure(0).unwrap().reserved, 0);
     }
 
     #[test]
     fn a_device_is_no_larger_than_its_file_system() {
         let dir = tempfile::tempdir().unwrap();
-        let fill = device(dir.path(), Some(u64::MAX), 0).measure().unwrap();
+        let fill = device(dir.path(), Some(u64::MAX), 0).measure(0).unwrap();
         assert!(fill.capacity < u64::MAX / 2 && fill.free > 0, "{fill:?}");
+        let needy = device(dir.path(), None, 0).measure(u64::MAX / 2).unwrap();
+        assert_eq!(needy.capacity, 0, "the working space is not for clients");
     }
 }

@@ -216,15 +216,16 @@ impl Default for KeeperSettings {
 
 impl StorageSettings {
     /// Scales the settings to a device of `capacity` bytes, so that uncompacted data takes only a
-    /// small part of it.
+    /// small part of it, and a flush and a compaction need about a twentieth (PROTOCOLS 8).
     #[must_use]
     pub(crate) fn fit(mut self, capacity: u64) -> Self {
         let bytes = |bytes: u64| usize::try_from(bytes).unwrap_or(usize::MAX);
-        let (buffer, all) = ((capacity / 64).max(1 << 20), (capacity / 16).max(4 << 20));
+        let buffer = (capacity / 256).max(256 << 10);
+        let buffers = (capacity / 64).max(1 << 20);
         self.write_buffer = self.write_buffer.min(bytes(buffer));
-        self.write_buffers = self.write_buffers.min(bytes(all));
-        self.wal = self.wal.min(all);
-        self.table = self.table.min(buffer);
+        self.write_buffers = self.write_buffers.min(bytes(buffers));
+        self.wal = self.wal.min((capacity / 16).max(1 << 20));
+        self.table = self.table.min(buffer / 2);
         self
     }
 }

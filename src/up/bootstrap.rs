@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use anyhow::{Result, anyhow, bail};
+use enfilade_cluster::server::StartError;
 use enfilade_core::api::root::RootRefusal;
 use enfilade_core::env::Env;
 use enfilade_host::credentials::Token;
@@ -97,10 +98,20 @@ impl ClusterSetup {
         }
     }
 
-    /// Adds the newest backup, and the command that restores it, to a metadata error.
+    /// Adds the newest backup, and the command that restores it, to a metadata error. A store that
+    /// only lacks space needs none.
     pub(crate) fn with_restore_steps(&self, error: anyhow::Error) -> anyhow::Error {
-        if !self.description.born {
+        let cause = error.downcast_ref::<StartError>();
+        if !self.description.born || matches!(cause, Some(StartError::Full { .. })) {
             return error;
+        }
+        // The causes of child processes are only in their logs.
+        let mut members = self.description.members.iter();
+        let lacks_space = |one: &Member| StartError::for_lack_of_space(&self.layout.meta(one.id));
+        if cause.is_none()
+            && let Some(full) = members.find_map(lacks_space)
+        {
+            return error.context(full);
         }
         let drives = self.description.drive_folders(&self.layout);
         let target = ("--data", self.layout.root());

@@ -13,11 +13,12 @@ use enfilade_placement::PartitionId;
 use parking_lot::{RwLock, RwLockReadGuard};
 
 use super::integrity;
-use super::rocks::Rocks;
+use super::rocks::{Rocks, WorkingSpace};
 use super::store::{
     ChildGroup, ExportBegin, LogStore, LogWrite, RowRange, RowSink, RowSource, StateStore,
     WithRows, WriteCallback,
 };
+use crate::device::is_out_of_space;
 use crate::rows::RowWrite;
 use crate::settings::StorageSettings;
 
@@ -87,7 +88,7 @@ impl Database {
     }
 
     /// Waits for all users, then closes and reopens the database. Writes submitted earlier have
-    /// completed or failed by then. Blocks.
+    /// completed or failed by then. On a full device, it is opened for reads only. Blocks.
     ///
     /// # Errors
     /// As for [`Rocks::open`]. The database then stays closed, and the call can be retried.
@@ -106,9 +107,22 @@ impl Database {
         if how == ReopenMode::Empty {
             integrity::quarantine(&self.folder)?;
         }
-        let opened = Rocks::open_scanning(&self.folder, &self.settings, scan_bytes);
+        let opened = match Rocks::open_scanning(&self.folder, &self.settings, scan_bytes) {
+            Err(error) if is_out_of_space(&error) && how != ReopenMode::Empty => {
+                tracing::error!(%error, "no space to open the metadata store for writes");
+                Rocks::open_read_only(&self.folder, &self.settings)
+            }
+            opened => opened,
+        };
         *rocks = Some(opened?);
         Ok(())
+    }
+
+    /// The free space that the database needs next; none while it is closed.
+    pub(crate) fn working_space(&self) -> WorkingSpace {
+        let held = self.hold();
+        let space = held.and_then(|held| Ok(held.rocks()?.working_space(&self.settings)));
+        space.unwrap_or_default()
     }
 
     /// Whether a read of rows has failed a checksum since the database was opened.

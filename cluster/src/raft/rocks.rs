@@ -9,6 +9,7 @@
 mod deletions;
 mod reclaim;
 pub(super) mod rows;
+mod space;
 pub(super) mod tombstones;
 
 use std::fs::{File, TryLockError};
@@ -23,13 +24,16 @@ use enfilade_placement::PartitionId;
 use parking_lot::Mutex;
 use rocksdb::{
     BlockBasedIndexType, BlockBasedOptions, Cache, ColumnFamily, ColumnFamilyDescriptor, DB,
-    DBCompressionType, DBRecoveryMode, Options, ReadOptions, WriteBatch, WriteBufferManager,
+    DBCompressionType, DBRecoveryMode, LogLevel, Options, ReadOptions, WriteBatch,
+    WriteBufferManager,
 };
 use tokio::runtime::{Handle, RuntimeFlavor};
 
 use self::deletions::Deletions;
 use self::reclaim::Backlog;
 use self::rows::RocksRows;
+use self::space::{BASE_TABLES, COMPACTION_TABLES};
+pub(crate) use self::space::{SMALL_FILES, WorkingSpace};
 use self::tombstones::{TombstoneCompactor, forgets_removed};
 use super::integrity;
 use super::log_writer::LogWriter;
@@ -68,7 +72,8 @@ pub struct Rocks {
     pub(super) db: Arc<DB>,
     writer: LogWriter,
     pub(super) compactor: TombstoneCompactor,
-    watermark: Arc<Watermark>,
+    /// `None` if the database is read-only.
+    watermark: Option<Arc<Watermark>>,
     deletions: Arc<Deletions>,
     /// Locked while space is being reclaimed.
     backlog: Mutex<Backlog>,
@@ -129,29 +134,30 @@ impl Rocks {
         std::fs::create_dir_all(dir)?;
         let lock = lock(dir)?;
         integrity::verify(dir, settings.open_files_max, scan_bytes)?;
-        let cache = Cache::new_lru_cache(settings.block_cache);
-        let buffers = WriteBufferManager::new_write_buffer_manager_with_cache(
-            settings.write_buffers,
-            false,
-            cache.clone(),
-        );
-        let mut options = Options::default();
-        options.create_if_missing(true);
-        options.create_missing_column_families(true);
-        options.set_max_open_files(settings.open_files_max);
-        options.set_write_buffer_manager(&buffers);
-        options.set_max_background_jobs(background_jobs());
-        options.set_max_total_wal_size(settings.wal);
-        options.set_manifest_preallocation_size(64 << 10);
-        options.set_keep_log_file_num(4);
-        options.set_wal_recovery_mode(DBRecoveryMode::PointInTime);
-        options.set_track_and_verify_wals_in_manifest(true);
-        let families = family_names()
-            .map(|name| ColumnFamilyDescriptor::new(name, family_options(name, &cache, settings)));
+        let (options, families) = options(settings);
         let db = DB::open_cf_descriptors(&options, dir, families).map_err(io::Error::other)?;
-        let db = Arc::new(db);
         let watermark = Arc::new(Watermark::open(dir, &db)?);
-        let synced = settings.sync.then(|| Arc::clone(&watermark));
+        Self::new(db, Some(watermark), settings, lock)
+    }
+
+    /// Verifies and opens an existing database for reads, which needs no free space. Every write
+    /// fails.
+    pub(super) fn open_read_only(dir: &Path, settings: &StorageSettings) -> io::Result<Self> {
+        let lock = lock(dir)?;
+        integrity::verify(dir, settings.open_files_max, 0)?;
+        let (options, families) = options(settings);
+        let db = DB::open_cf_descriptors_read_only(&options, dir, families, false);
+        Self::new(db.map_err(io::Error::other)?, None, settings, lock)
+    }
+
+    fn new(
+        db: DB,
+        watermark: Option<Arc<Watermark>>,
+        settings: &StorageSettings,
+        lock: FileLock,
+    ) -> io::Result<Self> {
+        let db = Arc::new(db);
+        let synced = watermark.clone().filter(|_| settings.sync);
         let tables = usize::try_from(settings.open_files_max).unwrap_or(0);
         let deletions = Arc::<Deletions>::default();
         deletions.note_files(&db.live_files().map_err(io::Error::other)?);
@@ -173,7 +179,7 @@ impl Rocks {
     /// # Errors
     /// When the device fails.
     pub(crate) fn close(&self) -> io::Result<()> {
-        self.watermark.close(&self.db)
+        self.watermark()?.close(&self.db)
     }
 
     /// Whether a read of rows has failed a checksum since the database was opened.
@@ -218,10 +224,40 @@ impl Rocks {
 
 /// The number of flushed log files that starts a compaction. Each spans several groups, so a
 /// compaction rewrites nearly the whole log, which is seldom read and soon purged. The files may
-/// therefore take the space of three tables; on a small device that is RocksDB's default of 4.
+/// therefore be as large as a compaction may be.
 fn log_files_per_compaction(settings: &StorageSettings) -> i32 {
-    let files = settings.table.saturating_mul(3) / settings.write_buffer.max(1) as u64;
+    let bytes = (settings.table).saturating_mul(COMPACTION_TABLES - BASE_TABLES);
+    let files = bytes / settings.write_buffer.max(1) as u64;
     files.clamp(4, 12) as i32
+}
+
+/// The options of the database, and its column families.
+fn options(settings: &StorageSettings) -> (Options, Vec<ColumnFamilyDescriptor>) {
+    let cache = Cache::new_lru_cache(settings.block_cache);
+    let buffers = WriteBufferManager::new_write_buffer_manager_with_cache(
+        settings.write_buffers,
+        false,
+        cache.clone(),
+    );
+    let mut options = Options::default();
+    options.create_if_missing(true);
+    options.create_missing_column_families(true);
+    options.set_max_open_files(settings.open_files_max);
+    options.set_write_buffer_manager(&buffers);
+    options.set_max_background_jobs(background_jobs());
+    options.set_max_total_wal_size(settings.wal);
+    options.set_manifest_preallocation_size(64 << 10);
+    // The manifest and the text log would otherwise grow with each compaction, and take back the
+    // space that it has freed.
+    let manifest_max = settings.table.saturating_mul(BASE_TABLES);
+    options.set_max_manifest_file_size(usize::try_from(manifest_max).unwrap_or(usize::MAX));
+    options.set_log_level(LogLevel::Warn);
+    options.set_keep_log_file_num(4);
+    options.set_wal_recovery_mode(DBRecoveryMode::PointInTime);
+    options.set_track_and_verify_wals_in_manifest(true);
+    let families = family_names()
+        .map(|name| ColumnFamilyDescriptor::new(name, family_options(name, &cache, settings)));
+    (options, families.collect())
 }
 
 fn family_options(name: &str, cache: &Cache, settings: &StorageSettings) -> Options {
@@ -266,8 +302,8 @@ fn family_options(name: &str, cache: &Cache, settings: &StorageSettings) -> Opti
     options.set_block_based_table_factory(&blocks);
     options.set_write_buffer_size(settings.write_buffer);
     options.set_target_file_size_base(settings.table);
-    // Level 1 holds four files, which keeps compactions small.
-    options.set_max_bytes_for_level_base(settings.table.saturating_mul(4));
+    options.set_max_bytes_for_level_base(settings.table.saturating_mul(BASE_TABLES));
+    options.set_max_compaction_bytes(settings.table.saturating_mul(COMPACTION_TABLES));
     options
 }
 
@@ -489,7 +525,12 @@ impl StateStore for Rocks {
 
 impl Rocks {
     fn write_synced(&self, batch: WriteBatch) -> io::Result<()> {
-        self.watermark.write(&self.db, batch)
+        self.watermark()?.write(&self.db, batch)
+    }
+
+    fn watermark(&self) -> io::Result<&Watermark> {
+        let read_only = || io::Error::other("the metadata store is read-only: its device is full");
+        self.watermark.as_deref().ok_or_else(read_only)
     }
 
     /// Removes all rows of a range.
@@ -537,6 +578,6 @@ mod tests {
     #[test]
     fn only_a_large_device_defers_compactions_of_the_log() {
         let files = |capacity| log_files_per_compaction(&StorageSettings::default().fit(capacity));
-        assert_eq!([64 << 20, 1 << 30, 4 << 30].map(files), [4, 4, 12]);
+        assert_eq!([64 << 20, 4 << 30, 8 << 30].map(files), [6, 6, 12]);
     }
 }

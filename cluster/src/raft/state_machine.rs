@@ -3,8 +3,8 @@
 
 use std::io;
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use enfilade_placement::PartitionId;
 use futures::{Stream, TryStreamExt};
@@ -48,6 +48,8 @@ struct Shared {
     own: RwLock<bool>,
     /// Set when an entry or row is undecodable, so that applying it again would fail again.
     stuck: AtomicBool,
+    /// The index that held every acknowledged write when the storage was reopened, if it is known.
+    restarted_at: OnceLock<u64>,
     /// The keys that the root group has written recently; empty for a partition.
     written: Mutex<WrittenKeys>,
 }
@@ -83,6 +85,7 @@ impl GroupState {
             applied,
             own: RwLock::new(true),
             stuck: AtomicBool::new(false),
+            restarted_at: OnceLock::new(),
             written: Mutex::default(),
         })))
     }
@@ -101,6 +104,17 @@ impl GroupState {
     /// Whether the replica has encountered undecodable data.
     pub(super) fn is_stuck(&self) -> bool {
         self.0.stuck.load(Ordering::Relaxed)
+    }
+
+    /// Records that no write after `index` was acknowledged before the storage was reopened.
+    pub(super) fn note_restart(&self, index: u64) {
+        self.0.restarted_at.get_or_init(|| index);
+    }
+
+    /// Whether the rows have reached the index of [`Self::note_restart`].
+    pub(super) fn is_as_before_restart(&self) -> bool {
+        let before = self.0.restarted_at.get();
+        before.is_some_and(|index| self.applied_index() >= *index)
     }
 
     /// Waits for in-flight access and rejects all further reads and writes. Blocks.

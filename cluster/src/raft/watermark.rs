@@ -90,8 +90,9 @@ pub(super) fn current_manifest(dir: &Path) -> io::Result<Option<(u64, PathBuf)>>
     Ok(number.map(|number| (number, dir.join(name))))
 }
 
-/// The manifest that the database started when it was opened.
+/// The manifest that the database writes.
 struct Manifest {
+    dir: PathBuf,
     file: File,
     number: u64,
     /// Its length when it was last read.
@@ -101,9 +102,28 @@ struct Manifest {
 }
 
 impl Manifest {
+    fn open(dir: &Path) -> io::Result<Self> {
+        let current = current_manifest(dir)?;
+        let (number, path) =
+            current.ok_or_else(|| io::Error::other("the file CURRENT names no manifest"))?;
+        Ok(Self {
+            dir: dir.to_owned(),
+            file: File::open(path)?,
+            number,
+            seen: 0,
+            intact: 0,
+        })
+    }
+
     /// Reads what was appended, which happens once per flush or compaction.
     fn refresh(&mut self) -> io::Result<()> {
-        let len = self.file.metadata()?.len();
+        let mut file = self.file.metadata()?;
+        // RocksDB replaces a manifest that has grown long, and deletes it once the next is durable.
+        if file.nlink() == 0 {
+            *self = Self::open(&self.dir)?;
+            file = self.file.metadata()?;
+        }
+        let len = file.len();
         if len <= self.seen {
             return Ok(());
         }
@@ -131,15 +151,7 @@ impl Watermark {
         let options = options.write(true).create(true).truncate(false);
         let file = options.open(dir.join(FILE))?;
         file.set_len(WORDS as u64 * 8)?;
-        let current = current_manifest(dir)?;
-        let (number, path) =
-            current.ok_or_else(|| io::Error::other("the file CURRENT names no manifest"))?;
-        let manifest = Manifest {
-            file: File::open(path)?,
-            number,
-            seen: 0,
-            intact: 0,
-        };
+        let manifest = Manifest::open(dir)?;
         let watermark = Self {
             inode: file.metadata()?.ino(),
             state: Mutex::new((stored_count(db).map_err(io::Error::other)?, manifest)),
@@ -204,5 +216,25 @@ mod tests {
         // This line counts only the syncs that are part of a write.
         let stats = db.property_value("rocksdb.dbstats").unwrap().unwrap();
         assert!(stats.contains("WAL: 4 writes, 0 syncs"), "{stats}");
+    }
+
+    /// PROTOCOLS 7.
+    #[test]
+    fn the_mark_follows_a_manifest_that_is_replaced() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut options = Options::default();
+        options.create_if_missing(true);
+        options.create_missing_column_families(true);
+        options.set_max_manifest_file_size(1);
+        let db = DB::open_cf(&options, dir.path(), [RAFT]).unwrap();
+        let watermark = Watermark::open(dir.path(), &db).unwrap();
+        let marked = || Mark::read(dir.path()).unwrap().unwrap().manifest.0;
+        let first = marked();
+        let moved = (0..1000).any(|_| {
+            db.flush_cf(family(&db, RAFT)).unwrap();
+            watermark.write(&db, WriteBatch::default()).unwrap();
+            marked() > first
+        });
+        assert!(moved);
     }
 }

@@ -1,91 +1,85 @@
 //! Monitors the local metadata device: measures usage, reclaims space and restarts replicas that a
 //! storage failure has stopped (PROTOCOLS 8).
 
+mod allowances;
+mod pacing;
+
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use tokio::sync::Notify;
 
+use self::allowances::Allowances;
 use super::MetadataService;
 use super::reclaim::Reclaimer;
 use super::replicas::rebuild;
-use crate::api::Result;
-use crate::api::command::{KeyOp, PartitionCommand};
 use crate::api::device::{DeviceStatus, FillLevel};
-use crate::api::error::MetadataError;
-use crate::api::extension::Amendment;
 use crate::device::{Device, Fill};
 use crate::env::spawn_blocking;
 use crate::metrics::metrics;
 use crate::raft::database::{Database, ReopenMode};
 use crate::raft::integrity::is_corruption;
+use crate::raft::rocks::WorkingSpace;
 
-/// Interval between device checks.
+/// Interval between device checks, and while commands wait for one.
 const LOOK: Duration = Duration::from_secs(1);
+const LOOK_MIN: Duration = Duration::from_millis(100);
+
+/// A check allows commands the space left divided by this. The rest is for those in flight.
+const MEASURED_PARTS: u64 = 2;
+
+/// The failure of replicas that wait for free space.
+const NO_SPACE: &str = "the file system has no space left for writes; free some or enlarge it";
 
 /// Initial and maximum backoff between attempts to restart the replicas.
 const PAUSE: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 
-/// The last measured device status; the default value for in-memory storage.
+/// What the service knows of its own device, and of those of the other replicas.
 #[derive(Default)]
-pub(super) struct DeviceStatusCache(Mutex<DeviceStatus>);
+pub(super) struct DeviceStatusCache {
+    /// The last measured status; the default value for in-memory storage.
+    own: Mutex<DeviceStatus>,
+    allowances: Mutex<Allowances>,
+    /// Whether a command has arrived since the other devices were polled.
+    is_busy: AtomicBool,
+    /// Asks for the next check ahead of time.
+    wanted: Notify,
+}
 
 impl DeviceStatusCache {
     /// Returns the last measured status.
     pub(super) fn get(&self) -> DeviceStatus {
-        let known = self.0.lock();
+        let known = self.own.lock();
         known.clone()
     }
 
     fn room(&self) -> FillLevel {
-        self.0.lock().room
+        self.own.lock().room
     }
 
     fn change(&self, change: impl FnOnce(&mut DeviceStatus)) {
-        change(&mut self.0.lock());
+        change(&mut self.own.lock());
     }
 }
 
-/// Whether a command increases the stored data.
-fn adds(command: &PartitionCommand) -> bool {
-    let PartitionCommand::Key { op, .. } = command else {
-        return false;
-    };
-    match op.base() {
-        KeyOp::Put { .. }
-        | KeyOp::PutPart { .. }
-        | KeyOp::CreateUpload { .. }
-        | KeyOp::Import { .. } => true,
-        // Locks and ACLs protect data, so they can still be changed.
-        KeyOp::Amend { change, .. } => {
-            matches!(
-                change,
-                Amendment::Tags(_)
-                    | Amendment::DatedTags { .. }
-                    | Amendment::Replace { .. }
-                    | Amendment::Extracted(Some(_))
-            )
-        }
-        _ => false,
+/// Measures the device. Releases the reserve if the database's own work needs it, which adds
+/// nothing to the capacity, and so nothing for clients. Blocks.
+fn measure(device: &Device, database: &Database) -> io::Result<(Fill, WorkingSpace)> {
+    let working = database.working_space();
+    let fill = device.measure(working.total)?;
+    if fill.reserved == 0 || fill.free >= working.total.max(fill.reserve) {
+        return Ok((fill, working));
     }
+    tracing::warn!("metadata device is full; releasing its reserved space");
+    device.release()?;
+    Ok((device.measure(working.total)?, working))
 }
 
 impl MetadataService {
-    /// Rejects commands that add data while the device is full. Deletions are still accepted.
-    pub(super) fn check_room(&self, command: &PartitionCommand) -> Result<()> {
-        if self.0.device.room() < FillLevel::Full || !adds(command) {
-            return Ok(());
-        }
-        let DeviceStatus { used, capacity, .. } = self.0.device.get();
-        let text = format!(
-            "enclosure {} uses {used} of {capacity} bytes",
-            self.0.replica
-        );
-        Err(MetadataError::Full(text))
-    }
-
     /// Bounds the memory and the space of the Raft logs.
     pub(super) async fn bound_logs(&self) {
         /// Beyond this fill, in percent, a log waits only briefly for a replica that catches up.
@@ -106,9 +100,13 @@ impl MetadataService {
     pub(super) async fn keep_device(self, monitor: Arc<tokio::sync::Mutex<DeviceMonitor>>) {
         let mut monitor = monitor.lock().await;
         loop {
-            monitor.mend(&self).await;
             monitor.look(&self).await;
-            if !self.pause(LOOK).await {
+            monitor.mend(&self).await;
+            let goes_on = tokio::select! {
+                goes_on = self.pause(LOOK) => goes_on,
+                () = self.0.device.wanted.notified() => self.pause(LOOK_MIN).await,
+            };
+            if !goes_on {
                 return;
             }
         }
@@ -123,6 +121,8 @@ pub(super) struct DeviceMonitor {
     closed: bool,
     /// The last attempt to open the database found it corrupt.
     corrupt: bool,
+    /// Whether a flush fitted at the last check, with the reserve if necessary.
+    can_flush: bool,
     pause: Duration,
     mend_at: Duration,
     mended: Duration,
@@ -137,6 +137,7 @@ impl DeviceMonitor {
             database,
             closed: false,
             corrupt: false,
+            can_flush: true,
             pause: PAUSE,
             mend_at: Duration::ZERO,
             mended: Duration::ZERO,
@@ -148,6 +149,11 @@ impl DeviceMonitor {
         let (now, failure) = (service.0.env.clock.now(), service.0.groups.failure());
         let failure = failure.or_else(|| self.damage(service));
         let (why, may_go_on) = failure.unwrap_or_default();
+        if may_go_on && !self.can_flush && service.0.groups.serve_reads_while_stopped() {
+            // Reopening would interrupt the reads, and fail.
+            (service.0.device).change(|known| NO_SPACE.clone_into(&mut known.failure));
+            return;
+        }
         if !self.closed {
             service
                 .0
@@ -167,12 +173,7 @@ impl DeviceMonitor {
         let how = self.how_to_reopen(service, &why).await;
         let (device, database) = (self.device.clone(), Arc::clone(&self.database));
         let reopen = move || {
-            // Opening the database needs free space; the reserve exists for this.
-            let fill = device.measure()?;
-            if fill.free < fill.reserve {
-                tracing::warn!("metadata device is full; releasing its reserved space");
-                device.release()?;
-            }
+            measure(&device, &database)?;
             database.reopen(how)
         };
         service.0.exports.break_off();
@@ -220,11 +221,14 @@ impl DeviceMonitor {
     /// Measures the device, then restores the reserve and reclaims space.
     async fn look(&mut self, service: &MetadataService) {
         let device = self.device.clone();
-        let measured = spawn_blocking(move || device.measure()).await;
-        let fill = match measured.map_err(io::Error::other).flatten() {
-            Ok(fill) => fill,
+        let database = Arc::clone(&self.database);
+        let measured = spawn_blocking(move || measure(&device, &database)).await;
+        let allowances = &service.0.device.allowances;
+        let (fill, working) = match measured.map_err(io::Error::other).flatten() {
+            Ok(measured) => measured,
             Err(error) => {
                 tracing::warn!(%error, "failed to measure metadata device usage");
+                allowances.lock().retain(|id| id != service.0.replica);
                 return;
             }
         };
@@ -237,14 +241,18 @@ impl DeviceMonitor {
                 "free space level of the metadata device changed"
             );
         }
-        if self.closed {
+        let now = service.0.env.clock.now();
+        let status = service.0.device.get();
+        allowances.lock().renew(status, MEASURED_PARTS, now);
+        self.can_flush = fill.free >= working.flush;
+        if self.closed || !self.can_flush {
             return;
         }
-        let tight = room != FillLevel::Ample;
-        if !tight {
+        let needed = working.total.max(fill.reserve);
+        if room == FillLevel::Ample && fill.free >= needed.saturating_add(fill.reserve) {
             self.set_aside(fill).await;
         }
-        self.reclaimer.step(service, tight).await;
+        self.reclaimer.step(service, room).await;
     }
 
     /// Publishes a measurement and returns the resulting fill level.

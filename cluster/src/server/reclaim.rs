@@ -10,6 +10,7 @@ use enfilade_placement::{EnclosureId, EnclosureState, PartitionId};
 use tokio::task::JoinHandle;
 
 use super::MetadataService;
+use crate::api::device::FillLevel;
 use crate::env::spawn_blocking;
 use crate::metrics::metrics;
 use crate::raft::database::Database;
@@ -27,13 +28,10 @@ const TRIM_TICKS: u32 = 3;
 /// The schedule of space reclamation.
 pub(super) struct Reclaimer {
     database: Arc<Database>,
-    /// The running round, which returns its duration.
-    round: Option<JoinHandle<Duration>>,
+    round: Option<JoinHandle<Round>>,
+    /// When the next ordinary round is due. Sweeps have their own schedule.
     round_at: Duration,
-    /// Whether the last round compacts everything.
-    in_full: bool,
-    /// Full rounds have a pause of their own, which may be hours. Ordinary rounds go on meanwhile.
-    full_round_at: Duration,
+    sweep: Sweep,
     /// The count of deleted inline rows at the last mark. It is unknown at the start, because rows
     /// may have been deleted before it.
     deleted: Option<u64>,
@@ -44,14 +42,54 @@ pub(super) struct Reclaimer {
     due: BTreeMap<PartitionId, u64>,
 }
 
+/// A finished round.
+#[derive(Default)]
+struct Round {
+    took: Duration,
+    /// If it belongs to a sweep, whether that is complete.
+    swept: Option<bool>,
+}
+
+/// The running or the last sweep: the rounds that compact everything on a device with little space.
+#[derive(Default)]
+struct Sweep {
+    is_running: bool,
+    /// The time that its rounds took.
+    took: Duration,
+    /// The count of deleted rows when it began.
+    deleted: u64,
+    /// The earliest start of another round, which leaves half of the time to other work.
+    rested_at: Duration,
+    /// When the next sweep is due on a device on which no client waits for it.
+    due_at: Duration,
+}
+
+impl Sweep {
+    fn is_due(&self, room: FillLevel, deleted: u64, now: Duration) -> bool {
+        let is_urgent = room == FillLevel::Full && deleted != self.deleted;
+        let is_wanted = self.is_running || is_urgent || now >= self.due_at;
+        room != FillLevel::Ample && is_wanted && now >= self.rested_at
+    }
+
+    fn end_round(&mut self, took: Duration, is_complete: bool, now: Duration) {
+        self.is_running = !is_complete;
+        self.took += took;
+        self.rested_at = now.saturating_add(took);
+        self.due_at = now.saturating_add(pause_after(self.took));
+    }
+}
+
+fn pause_after(work: Duration) -> Duration {
+    work.saturating_mul(PAUSE_FACTOR).max(PAUSE_MIN)
+}
+
 impl Reclaimer {
     pub(super) fn new(database: Arc<Database>) -> Self {
         Self {
             database,
             round: None,
             round_at: Duration::ZERO,
-            in_full: false,
-            full_round_at: Duration::ZERO,
+            sweep: Sweep::default(),
             deleted: None,
             mark_at: Duration::ZERO,
             marked: BTreeMap::new(),
@@ -59,9 +97,8 @@ impl Reclaimer {
         }
     }
 
-    /// Starts the work that is due, without waiting for it. On a `tight` device, some rounds
-    /// compact everything.
-    pub(super) async fn step(&mut self, service: &MetadataService, tight: bool) {
+    /// Starts the work that is due, without waiting for it.
+    pub(super) async fn step(&mut self, service: &MetadataService, room: FillLevel) {
         let now = service.0.env.clock.now();
         // As in the control loop: a replica that has missed a split must still get it from the log.
         let may_purge = !service.0.groups.awaits_leader();
@@ -70,25 +107,34 @@ impl Reclaimer {
             self.trim_logs(service).await;
         }
         if let Some(round) = self.round.take_if(|round| round.is_finished()) {
-            let took = round.await.unwrap_or_default();
+            let Round { took, swept } = round.await.unwrap_or_default();
             metrics().reclaim_seconds.inc_by(took.as_secs_f64());
-            let next = now.saturating_add(took.saturating_mul(PAUSE_FACTOR).max(PAUSE_MIN));
-            match self.in_full {
-                true => self.full_round_at = next,
-                false => self.round_at = next,
+            match swept {
+                Some(is_complete) => self.sweep.end_round(took, is_complete, now),
+                None => self.round_at = now.saturating_add(pause_after(took)),
             }
         }
-        let in_full = tight && now >= self.full_round_at;
-        if self.round.is_some() || now < self.round_at && !in_full {
+        if self.round.is_some() {
             return;
         }
-        if in_full && may_purge {
-            for group in service.0.groups.all() {
-                group.purge_log().await;
+        let held = self.database.hold();
+        let deleted = held.and_then(|held| Ok(held.rocks()?.deleted_rows()));
+        let deleted = deleted.unwrap_or_default();
+        let sweeps = self.sweep.is_due(room, deleted, now);
+        if sweeps && !self.sweep.is_running {
+            self.sweep = Sweep {
+                deleted,
+                ..Sweep::default()
+            };
+            if may_purge {
+                for group in service.0.groups.all() {
+                    group.purge_log().await;
+                }
             }
         }
-        self.in_full = in_full;
-        self.round = Some(self.start_round(service, in_full));
+        if sweeps || now >= self.round_at {
+            self.round = Some(self.start_round(service, sweeps));
+        }
     }
 
     /// Periodically makes the last mark due, and sets a new one if inline rows were deleted.
@@ -132,34 +178,40 @@ impl Reclaimer {
         }
     }
 
-    fn start_round(&self, service: &MetadataService, in_full: bool) -> JoinHandle<Duration> {
-        let (database, clock) = (Arc::clone(&self.database), Arc::clone(&service.0.env.clock));
+    fn start_round(&self, service: &MetadataService, sweeps: bool) -> JoinHandle<Round> {
+        let database = Arc::clone(&self.database);
+        let clock = Arc::clone(&service.0.env.clock);
         let stop = service.0.stop.clone();
         spawn_blocking(move || {
             let began = clock.now();
             let took = || clock.now().saturating_sub(began);
             let may_continue = || took() < ROUND && !stop.is_cancelled();
-            if let Err(error) = run_round(&database, in_full, &may_continue) {
+            let is_complete = run_round(&database, sweeps, &may_continue).unwrap_or_else(|error| {
                 tracing::warn!(%error, "failed to reclaim space on the metadata device");
+                true
+            });
+            Round {
+                took: took(),
+                swept: sweeps.then_some(is_complete),
             }
-            took()
         })
     }
 }
 
+/// Returns whether no sweep is left incomplete.
 fn run_round(
     database: &Database,
-    in_full: bool,
+    sweeps: bool,
     may_continue: &dyn Fn() -> bool,
-) -> io::Result<()> {
+) -> io::Result<bool> {
     let held = database.hold()?;
     let rocks = held.rocks()?;
-    if in_full {
-        rocks.relieve()
-    } else if rocks.is_damaged() {
-        // A compaction that meets the damage would stop a lone replica that still serves the rest.
-        Ok(())
-    } else {
-        rocks.reclaim(may_continue)
+    if sweeps {
+        return rocks.sweep(may_continue);
     }
+    // A compaction that meets the damage would stop a lone replica that still serves the rest.
+    if !rocks.is_damaged() {
+        rocks.reclaim(may_continue)?;
+    }
+    Ok(true)
 }

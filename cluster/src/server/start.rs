@@ -28,7 +28,7 @@ use super::view::Views;
 use super::{Inner, MetadataService, control};
 use crate::api::level::LevelError;
 use crate::backup;
-use crate::device::Device;
+use crate::device::{self, Device};
 use crate::env::{self, Env};
 use crate::raft::database::Database;
 use crate::raft::groups::{Groups, Parts, SavedEnds, SetBack};
@@ -70,6 +70,15 @@ pub enum StartError {
     /// This binary is too old for the cluster: install the release that the other processes run.
     #[error(transparent)]
     Outdated(LevelError),
+    /// The file system is full: make room, and start again.
+    #[error(
+        "cannot open the metadata store in {dir}: no space is left on its file system; free some \
+         or enlarge it, then start again"
+    )]
+    Full {
+        /// The metadata folder.
+        dir: String,
+    },
     /// The folder is unusable: another process has locked it, the device is failing, or its files
     /// are corrupt or newer than this binary.
     #[error("the metadata folder {dir} cannot be used")]
@@ -82,6 +91,21 @@ pub enum StartError {
 }
 
 impl StartError {
+    fn storage(dir: String, source: io::Error) -> Self {
+        match device::is_out_of_space(&source) {
+            true => Self::Full { dir },
+            false => Self::Storage { dir, source },
+        }
+    }
+
+    /// The error that a lack of space would cause in a metadata folder, to explain a failed start
+    /// whose cause is not known. Blocks.
+    pub fn for_lack_of_space(folder: &Path) -> Option<Self> {
+        let is_full = device::is_too_full_to_open(&folder.join("db")).ok()?;
+        let dir = folder.display().to_string();
+        is_full.then_some(Self::Full { dir })
+    }
+
     /// Whether the metadata store is corrupt, and no other replicas could rebuild it.
     pub fn is_corruption(&self) -> bool {
         matches!(self, Self::Storage { source, .. } if is_corruption(source))
@@ -130,10 +154,10 @@ impl Storage {
     fn open_blocking(settings: &mut Settings) -> io::Result<Self> {
         std::fs::create_dir_all(&settings.dir)?;
         let device = Device::new(&settings.dir, &settings.storage);
-        let fill = device.measure()?;
+        let fill = device.measure(0)?;
         settings.storage = settings.storage.clone().fit(fill.capacity);
         settings.raft = settings.raft.clone().fit(fill.capacity);
-        if fill.free < fill.reserve {
+        if fill.free < fill.reserve || StartError::for_lack_of_space(&settings.dir).is_some() {
             // Opening the database needs free space; the reserve exists for this.
             device.release()?;
         }
@@ -187,8 +211,7 @@ impl MetadataService {
                 }
             };
             let opened = opened.await;
-            let (storage, settings) =
-                opened.map_err(|source| StartError::Storage { dir, source })?;
+            let (storage, settings) = opened.map_err(|source| StartError::storage(dir, source))?;
             Self::start_on(storage, settings, replica, peers, env).await
         })
     }
@@ -206,10 +229,7 @@ impl MetadataService {
     ) -> std::result::Result<Self, StartError> {
         settings.validate().map_err(StartError::Settings)?;
         let dir = settings.dir.display().to_string();
-        let failed = |source| StartError::Storage {
-            dir: dir.clone(),
-            source,
-        };
+        let failed = |source| StartError::storage(dir.clone(), source);
         let staging = staging_in(&settings.dir).map_err(failed)?;
         peers.set_own(replica.id, &replica.address);
         let parts = Parts {
@@ -285,6 +305,7 @@ impl MetadataService {
         self.supervise("meta_clocks", Self::compare_clocks);
         self.supervise("meta_pending_report", Self::report_pending);
         if let Some((database, device)) = rocks {
+            self.supervise("meta_other_devices", Self::follow_devices);
             let monitor = Arc::new(Mutex::new(DeviceMonitor::new(device, database)));
             self.supervise("meta_device", move |service| {
                 service.keep_device(Arc::clone(&monitor))

@@ -13,7 +13,7 @@ pub enum FillLevel {
     Ample,
     /// 85 % used: object data is no longer stored inline.
     Tight,
-    /// 90 % used: new writes are refused; deletes, moves and splits continue.
+    /// 90 % used: new writes are refused; deletes, moves and splits continue, as space permits.
     Full,
 }
 
@@ -51,7 +51,8 @@ pub struct DeviceStatus {
     pub replica: EnclosureId,
     /// The metadata directory.
     pub folder: String,
-    /// Bytes available to metadata: the configured limit, or what the file system offers.
+    /// Bytes available to metadata: the configured limit, or what the file system offers besides
+    /// the space for flushes and compactions.
     pub capacity: u64,
     /// Bytes used by metadata.
     pub used: u64,

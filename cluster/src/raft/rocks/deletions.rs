@@ -14,8 +14,8 @@ use super::{LOG, family_names, log_key};
 use crate::raft::store::RowRange;
 use crate::rows::{RowWrite, Table};
 
-/// One in this many deleted inline rows leaves a hint: at most half a mebibyte of data. A prime, so
-/// that partitions that delete in turns are all sampled.
+/// One in this many deleted rows leaves a hint: about half a mebibyte of inline data. A prime, so
+/// that partitions and tables that delete in turns are all sampled.
 const SAMPLED: u64 = 31;
 /// Beyond this number, the hints of each column family are merged into one.
 const HINTS_MAX: usize = 4096;
@@ -43,6 +43,7 @@ impl Span {
 /// The deletions that have not been examined yet.
 #[derive(Default)]
 pub(super) struct Deletions {
+    object_rows: AtomicU64,
     inline_rows: AtomicU64,
     hints: Mutex<Vec<Span>>,
 }
@@ -62,13 +63,19 @@ impl Deletions {
         }
     }
 
-    /// Counts the deleted inline rows of a commit, and notes a sample of them.
+    /// Counts the rows of objects that a commit deletes, and notes a sample of them. Other rows are
+    /// written and expire at the same rate, so RocksDB compacts them anyway.
     pub(super) fn note_writes(&self, writes: &[RowWrite]) {
-        let is_deletion = |write: &&RowWrite| write.table == Table::Inline && write.value.is_none();
+        let is_deletion = |write: &&RowWrite| {
+            write.value.is_none() && !matches!(write.table, Table::Side | Table::Root)
+        };
         for write in writes.iter().filter(is_deletion) {
-            let count = self.inline_rows.fetch_add(1, Ordering::Relaxed);
+            if write.table == Table::Inline {
+                self.inline_rows.fetch_add(1, Ordering::Relaxed);
+            }
+            let count = self.object_rows.fetch_add(1, Ordering::Relaxed);
             if count.is_multiple_of(SAMPLED) {
-                self.note(Span::new(Table::Inline.name(), &write.key, &write.key));
+                self.note(Span::new(write.table.name(), &write.key, &write.key));
             }
         }
     }
@@ -87,6 +94,11 @@ impl Deletions {
     /// Notes that the entries of a log before an index were removed.
     pub(super) fn note_log(&self, group: PartitionId, before: u64) {
         self.note(Span::new(LOG, &log_key(group, 0), &log_key(group, before)));
+    }
+
+    /// The number of rows of objects deleted since the database was opened.
+    pub(super) fn object_rows(&self) -> u64 {
+        self.object_rows.load(Ordering::Relaxed)
     }
 
     /// The number of inline rows deleted since the database was opened.

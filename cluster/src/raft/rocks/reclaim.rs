@@ -35,10 +35,14 @@ const HALVINGS_MAX: usize = 1024;
 const ROW_OVERHEAD: u64 = 16;
 /// Limit on the slices that wait to be sampled: 2 TiB of files or more.
 const BACKLOG_MAX: usize = 1 << 16;
+/// A sweep compacts this many table files at a time.
+const SWEEP_TABLES: u64 = 8;
 
 /// The slices that wait to be sampled.
 pub(super) struct Backlog {
     slices: VecDeque<Span>,
+    /// The slices that the running sweep has yet to compact.
+    sweep: VecDeque<Span>,
     took_oldest: bool,
     table_bytes: u64,
     wal_bytes: u64,
@@ -48,6 +52,7 @@ impl Backlog {
     pub(super) fn new(settings: &StorageSettings) -> Self {
         Self {
             slices: VecDeque::new(),
+            sweep: VecDeque::new(),
             took_oldest: false,
             table_bytes: settings.table,
             wal_bytes: settings.wal,
@@ -123,6 +128,11 @@ impl Rocks {
         self.deletions.inline_rows()
     }
 
+    /// The number of rows of objects deleted since the database was opened.
+    pub(crate) fn deleted_rows(&self) -> u64 {
+        self.deletions.object_rows()
+    }
+
     /// Releases the write-ahead log after deletions, and compacts the slices that are worth it.
     /// Asks `may_continue` after each slice; the next call resumes the work. Blocks.
     ///
@@ -140,7 +150,7 @@ impl Rocks {
         let gain_min = backlog.table_bytes / GAIN_PART;
         while let Some(slice) = backlog.take() {
             if self.is_worth_compacting(&slice, gain_min)? {
-                self.compact(slice.family, Some(&slice.from), Some(&slice.to));
+                self.compact(&slice);
             }
             if !may_continue() {
                 break;
@@ -150,19 +160,30 @@ impl Rocks {
     }
 
     /// Reclaims all that can be reclaimed, whatever it costs: flushes the memtables, then compacts
-    /// each column family, smallest first. Needs temporary space for the compaction. Blocks.
+    /// each column family, smallest first. Asks `may_continue` after each slice; the next call
+    /// resumes the work. Returns whether it is complete. Blocks.
     ///
     /// # Errors
     /// When the device fails.
-    pub(crate) fn relieve(&self) -> io::Result<()> {
-        let _running = self.backlog.lock();
-        self.flush()?;
-        let mut names: Vec<&str> = family_names().collect();
-        names.sort_by_cached_key(|name| self.family_bytes(name));
-        for name in names {
-            self.compact(name, None, None);
+    pub(crate) fn sweep(&self, may_continue: &dyn Fn() -> bool) -> io::Result<bool> {
+        let mut backlog = self.backlog.lock();
+        if backlog.sweep.is_empty() {
+            self.flush()?;
+            let files = self.db.live_files().map_err(io::Error::other)?;
+            let mut names: Vec<&str> = family_names().collect();
+            names.sort_by_cached_key(|name| self.family_bytes(name));
+            let bytes = backlog.table_bytes * SWEEP_TABLES;
+            for name in names {
+                backlog.sweep.extend(slices(name, &files, bytes));
+            }
         }
-        Ok(())
+        while let Some(slice) = backlog.sweep.pop_front() {
+            self.compact(&slice);
+            if !may_continue() {
+                break;
+            }
+        }
+        Ok(backlog.sweep.is_empty())
     }
 
     /// Cancels all flushes and compactions, and waits until reclamation has returned. Afterwards
@@ -179,12 +200,14 @@ impl Rocks {
         flushed.map_err(io::Error::other)
     }
 
-    fn compact(&self, name: &str, from: Option<&[u8]>, to: Option<&[u8]>) {
+    fn compact(&self, slice: &Span) {
+        let name = slice.family;
         let before = self.family_bytes(name);
         let mut options = CompactOptions::default();
         options.set_exclusive_manual_compaction(false);
+        let family = family(&self.db, name);
         self.db
-            .compact_range_cf_opt(family(&self.db, name), from, to, &options);
+            .compact_range_cf_opt(family, Some(&slice.from), Some(&slice.to), &options);
         let freed = before.saturating_sub(self.family_bytes(name));
         metrics().reclaimed_bytes.inc_by(freed);
     }
@@ -249,13 +272,6 @@ impl Rocks {
         let (family, range) = (family(&self.db, name), rocksdb::Range::new(from, to));
         let sizes = self.db.get_approximate_sizes_cf(family, &[range]);
         sizes.into_iter().sum()
-    }
-
-    fn family_bytes(&self, name: &str) -> u64 {
-        let bytes = self
-            .db
-            .property_int_value_cf(family(&self.db, name), "rocksdb.live-sst-files-size");
-        bytes.ok().flatten().unwrap_or(0)
     }
 
     fn wal_bytes(&self) -> io::Result<u64> {

@@ -1,5 +1,7 @@
 //! Metadata devices that fill up, and the space of deleted objects (PROTOCOLS 8).
 
+mod file_system;
+
 use std::time::Duration;
 
 use bytes::Bytes;

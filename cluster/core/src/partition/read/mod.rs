@@ -20,7 +20,7 @@ use enfilade_placement::{
     BlobId, BucketId, Epoch, IntentId, PartitionId, Stamp, UploadId, VolumeId,
 };
 
-use crate::api::command::GroupTime;
+use crate::api::command::{GroupTime, Versioning};
 use crate::api::extension::{Extensions, OwnedBy};
 use crate::api::garbage::{GarbageEntry, GarbageQuery};
 use crate::api::key::{ObjectKey, RowPrefix};
@@ -33,7 +33,7 @@ use crate::partition::journal;
 use crate::partition::keyed::older_null;
 use crate::partition::keys::{self, Kind, Side};
 use crate::partition::part::PartRow;
-use crate::partition::state::{self, Garbage};
+use crate::partition::state::{self, Garbage, Settings};
 use crate::partition::upload::UploadRow;
 use crate::rows::{Rows, RowsError, Table};
 use crate::typed;
@@ -93,6 +93,20 @@ pub fn info(rows: &dyn Rows, group: PartitionId) -> Result<Option<PartitionInfo>
         time: clock.now,
         behind: aborting || clock.expired < clock.now,
     }))
+}
+
+/// The versioning mode by which a partition applies the commands of a bucket.
+///
+/// # Errors
+/// When rows cannot be read or decoded.
+pub fn versioning(
+    rows: &dyn Rows,
+    group: PartitionId,
+    bucket: BucketId,
+) -> Result<Versioning, RowsError> {
+    let key = Side::new(group).bucket(Kind::Bucket, bucket);
+    let settings: Option<Settings> = typed::load(rows, Table::Side, &key)?;
+    Ok(settings.unwrap_or_default().versioning)
 }
 
 /// The latest membership change that a leader acted on; 0 if none.

@@ -45,7 +45,7 @@ fn filled(dir: &TempDir, random: usize) -> (Rocks, u64) {
         value.resize(ROW_BYTES, 0);
         write(&rocks, number, Some(value));
     }
-    rocks.relieve().unwrap();
+    assert!(rocks.sweep(&|| true).unwrap());
     let bytes = rocks.family_bytes(Table::Inline.name());
     (rocks, bytes)
 }
