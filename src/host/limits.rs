@@ -156,6 +156,7 @@ impl Limits {
             setting.set(&mut self, amount);
         }
         self.node.move_dead_grace = self.meta.keeper.garbage_grace;
+        self.path.scrub_period = self.node.scrub_period;
         Ok(self)
     }
 
@@ -253,7 +254,11 @@ mod tests {
         let limits = given(&[("drive_queue", "64 MiB"), ("scrub_period", "7d")]).unwrap();
         assert_eq!(limits.node.drive_queue.get(), 64 << 20);
         assert_eq!(limits.node.scrub_period.as_secs(), 7 * 86_400);
-        assert_eq!(limits.path, PathSettings::default());
+        let path = PathSettings {
+            scrub_period: limits.node.scrub_period,
+            ..PathSettings::default()
+        };
+        assert_eq!(limits.path, path);
         let limits = given(&[("garbage_grace", "2m")]).unwrap();
         assert_eq!(limits.node.move_dead_grace.as_secs(), 120);
         let read: LimitOverrides = toml::from_str("open_logs = 64\nindex_cache = '1GiB'").unwrap();

@@ -54,7 +54,7 @@ async fn the_status_reports_a_stripe_with_more_corrupt_fragments_than_parity() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_advice_for_a_corrupt_object_with_a_copy_on_a_tier_cures_it() {
+async fn a_corrupt_object_with_a_copy_on_a_tier_is_repaired_without_an_operator() {
     let mut cluster =
         Cluster::start(&["--profile", "2+1", "--enclosures", "3", "--drives", "1"]).await;
     let (client, tier) = (cluster.client(), tempfile::tempdir().unwrap());
@@ -70,11 +70,15 @@ async fn the_advice_for_a_corrupt_object_with_a_copy_on_a_tier_cures_it() {
     let drives = (1..=3).map(|id| cluster.data().join(format!("enclosures/{id}/drives")));
     assert!(drives.map(|folder| corrupt(&folder)).sum::<usize>() >= 2);
     assert!(get(&client, "film", "frame").await == bytes);
-    names(&cluster, "(version null, also on a tier); one that is").await;
-    run("tier migrate film/frame --to COLD --wait").await;
-    run("tier recall film/frame --drop-remote --wait").await;
+    let is_repair = |job: &Value| job["kind"] == "repair" && job["objects"] == 1;
+    eventually(async || {
+        let jobs = cluster.admin(&["job", "list"]).await.unwrap();
+        check(jobs, |all| all.as_array().unwrap().iter().any(is_repair))
+    })
+    .await;
+    eventually(async || check(cluster.status().await, |it| it["healthy"] == true)).await;
+    std::fs::remove_dir_all(tier.path().join("objects")).unwrap();
     assert!(get(&client, "film", "frame").await == bytes);
-    eventually(|| async { cluster.status().await["volumes"]["partly_unreadable"] == 0 }).await;
     cluster.stop().await;
 }
 

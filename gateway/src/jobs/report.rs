@@ -3,6 +3,7 @@
 use enfilade_core::api::MetadataClient;
 use enfilade_core::api::document::Documents;
 use enfilade_core::api::error::MetadataError;
+use enfilade_core::api::residency::RemoteId;
 use enfilade_core::api::root::RootView;
 use enfilade_core::api::work::{JobId, Queue, Task, WorkStatus};
 use serde::{Deserialize, Serialize};
@@ -61,6 +62,25 @@ pub struct JobReport {
     /// Effects that its operator may not expect, and doubtful parts of its search expression.
     #[serde(default)]
     pub warnings: Vec<String>,
+}
+
+impl JobReport {
+    /// Describes the last scrub of a tier that has ended, unless a later audit is done.
+    pub(crate) fn last_scrub(
+        root: &RootView,
+        documents: &Documents,
+        tier: RemoteId,
+    ) -> Option<Self> {
+        let audits = catalog::stored(documents).filter(|job| match job.record.spec {
+            JobSpec::Scrub { tier: id } => id == tier && job.record.state.has_ended(),
+            JobSpec::Audit { tier: id, .. } | JobSpec::Sample { tier: id, .. } => {
+                id == tier && job.record.state == JobState::Done
+            }
+            _ => false,
+        });
+        let last = audits.max_by_key(|job| job.record.created_ms)?;
+        (last.record.spec == JobSpec::Scrub { tier }).then(|| describe(&last, root, documents, &[]))
+    }
 }
 
 /// The part of a job in one partition, or a slice of that.

@@ -40,7 +40,7 @@ const EXTRACTORS_POLLING: usize = 6;
 const JOB_TASKS_MAX: usize = 2;
 
 /// The most tasks of submitted jobs on one gateway. Standing jobs do not count, so a long scan
-/// delays no queue.
+/// delays no queue. Nor do scrubs, which may take weeks, and repairs, which must not wait.
 const SUBMITTED_TASKS_MAX: usize = 4;
 
 /// The time between seeing an expired lease and claiming its task. The first tick of an idle
@@ -349,8 +349,9 @@ impl Dispatcher {
                     }
                 }
                 let scans = job_of(claim.id) == job.id;
-                let (limited, is_slice) =
-                    (scans && !job.is_standing(), scans && claim.id != job.id);
+                let is_upkeep = matches!(job.record.spec, JobSpec::Scrub { .. } | JobSpec::Repair);
+                let limited = scans && !job.is_standing() && !is_upkeep;
+                let is_slice = scans && claim.id != job.id;
                 // One slice per round, so that the other gateways get theirs.
                 if !has_room(&self.slots, job.id, claim, limited) || (is_slice && has_slice) {
                     continue;

@@ -195,6 +195,14 @@ pub enum JobSpec {
         /// The operator's choices.
         options: PassOptions,
     },
+    /// The quick audit, with repairs, that the cluster submits once per scrub period. Requires
+    /// level 5.
+    Scrub {
+        /// The tier.
+        tier: RemoteId,
+    },
+    /// Replaces local data that is corrupt beyond its parity from a tier. Requires level 5.
+    Repair,
 }
 
 /// The options of a [`JobSpec::CatchUp`].
@@ -234,6 +242,7 @@ impl JobSpec {
             | Self::Rules { .. }
             | Self::Audit { .. }
             | Self::Sample { .. }
+            | Self::Scrub { .. }
             | Self::Backfill { .. }
             | Self::MoveInline { .. }
             | Self::Reencode { .. }
@@ -254,6 +263,7 @@ impl JobSpec {
             | Self::Watermarks
             | Self::Repack { .. }
             | Self::Merge { .. }
+            | Self::Repair
             | Self::Safeguards => Shape::Single,
         })
     }
@@ -307,6 +317,7 @@ impl JobSpec {
                 self,
                 Self::Spill
                     | Self::Repack { .. }
+                    | Self::Repair
                     | Self::Queue(Queue::Placement | Queue::Recalls | Queue::Replication(_))
             );
         transfers && self.remote().is_none_or(|own| own == remote)
@@ -348,6 +359,8 @@ impl JobSpec {
             },
             Self::Rules { .. } => "rules",
             Self::Audit { .. } | Self::Sample { .. } => "audit",
+            Self::Scrub { .. } => "scrub",
+            Self::Repair => "repair",
             Self::Repack { .. } => "repack",
             Self::Merge { .. } => "merge",
             Self::Rollback { .. } => "rollback",
@@ -432,6 +445,7 @@ impl JobSpec {
             Self::Move { tier, .. } | Self::SpillPreview { tier, .. } => *tier,
             Self::Audit { tier: remote, .. }
             | Self::Sample { tier: remote, .. }
+            | Self::Scrub { tier: remote }
             | Self::Repack { tier: remote }
             | Self::Sweep { tier: remote, .. }
             | Self::Recover { tier: remote, .. }

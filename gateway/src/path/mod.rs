@@ -251,6 +251,11 @@ impl DataPath {
         read::probe::is_complete(&self.inner, at, volume, stripe).await
     }
 
+    /// See [`PathSettings::scrub_period`].
+    pub(crate) fn scrub_period(&self) -> std::time::Duration {
+        self.inner.settings.scrub_period
+    }
+
     /// Lists the blobs of one member of a volume.
     pub(crate) async fn inventory(
         &self,

@@ -59,6 +59,8 @@ pub struct PathSettings {
     pub hedge_min: Duration,
     /// The upper bound of the hedging delay.
     pub hedge_max: Duration,
+    /// The interval between the audits of a tier.
+    pub scrub_period: Duration,
 }
 
 impl Default for PathSettings {
@@ -87,6 +89,7 @@ impl Default for PathSettings {
             hedge_start: Duration::from_millis(300),
             hedge_min: Duration::from_millis(100),
             hedge_max: Duration::from_secs(2),
+            scrub_period: Duration::from_secs(30 * 24 * 3600),
         }
     }
 }

@@ -1,6 +1,7 @@
 //! Imports from a second gateway.
 
 mod live;
+mod proofs;
 
 use std::time::Duration;
 

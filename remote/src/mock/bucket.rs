@@ -34,6 +34,8 @@ struct State {
     refusal: Option<(String, String)>,
     /// The method of which every third body gets a flipped bit, and its bodies so far.
     noise: Option<(Method, usize)>,
+    /// The end of the names whose uploads are acknowledged and not stored as they were sent.
+    loss: Option<(String, Loss)>,
     /// The number of HEAD requests that will get a false 404.
     false_misses: usize,
     /// The requests that have succeeded, each with the bytes that it downloaded.
@@ -41,6 +43,17 @@ struct State {
     received: usize,
     /// Replaces [`PAGE_LEN`].
     page_len: Option<usize>,
+}
+
+/// What a bucket does with an upload that it has checked and acknowledges.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Loss {
+    /// It stores nothing, so an earlier object stays.
+    Dropped,
+    /// It stores the first half.
+    Truncated,
+    /// It stores a flipped bit.
+    Altered,
 }
 
 type Objects = BTreeMap<String, Object>;
@@ -110,15 +123,27 @@ impl MockBucket {
         self.0.lock().noise = Some((method, 0));
     }
 
+    /// Mishandles the uploads whose names have this end.
+    pub fn lose(&self, end: &str, loss: Loss) {
+        self.0.lock().loss = Some((end.to_owned(), loss));
+    }
+
+    /// Deletes an object, as a lifecycle rule does.
+    pub fn delete(&self, key: &str) {
+        self.0.lock().objects.remove(key);
+    }
+
     /// Tells the next `count` HEAD requests that their object is missing.
     pub fn miss(&self, count: usize) {
         self.0.lock().false_misses = count;
     }
 
-    /// Ends [`Self::refuse`] and [`Self::garble`].
+    /// Ends [`Self::refuse`], [`Self::garble`] and [`Self::lose`].
     pub fn stop_faults(&self) {
         let mut state = self.0.lock();
-        (state.refusal, state.noise) = (None, None);
+        state.refusal = None;
+        state.noise = None;
+        state.loss = None;
     }
 
     /// The number of such requests that have succeeded, and the bytes that they downloaded.
@@ -233,6 +258,12 @@ impl State {
             if self.has_checksums && checksums(&body).into_iter().any(is_wrong) {
                 return error(400, "BadDigest");
             }
+            let body = match self.loss.as_ref().filter(|(end, _)| key.ends_with(end)) {
+                None => body,
+                Some((_, Loss::Dropped)) => return response(200, &[("etag", ETAG)], ""),
+                Some((_, Loss::Truncated)) => body.slice(..body.len() / 2),
+                Some((_, Loss::Altered)) => flipped(&body, 0),
+            };
             let all = request.headers().clone().into_iter();
             let headers = all.filter_map(|(name, value)| Some((name?, value)));
             let headers =

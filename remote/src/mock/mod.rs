@@ -14,7 +14,7 @@ use hyper_util::rt::TokioIo;
 use tokio::net::TcpListener;
 use tokio::task::{JoinHandle, JoinSet};
 
-pub use self::bucket::MockBucket;
+pub use self::bucket::{Loss, MockBucket};
 
 /// An HTTP server on a free loopback port. It stops when dropped.
 pub struct MockServer {

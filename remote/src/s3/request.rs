@@ -11,7 +11,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use enfilade_digest::md5::Md5;
-use http::header::{ACCEPT_ENCODING, CONTENT_ENCODING};
+use http::header::{ACCEPT_ENCODING, CONTENT_ENCODING, ETAG};
 use http::{HeaderMap, HeaderValue, Method, Response};
 use object_store::PutPayload;
 use object_store::client::HttpRequest;
@@ -50,6 +50,54 @@ impl<E: ClientError> S3Client<E> {
     ) -> Result<Bytes, E> {
         let request = Request::object(self, Method::GET, key).query(name, "");
         request.query("versionId", version).document().await
+    }
+
+    /// Returns the headers of one part of an object. `Content-Length` is the length of the part,
+    /// unless the store ignores the number.
+    pub async fn head_part(
+        &self,
+        key: &str,
+        version: Option<&str>,
+        number: u16,
+    ) -> Result<HeaderMap, E> {
+        let request = Request::object(self, Method::HEAD, key);
+        let request = request.query("partNumber", number.to_string().as_str());
+        request.query("versionId", version).finish().await
+    }
+
+    /// As [`Self::head`], with the object's `x-amz-checksum-*` headers.
+    pub async fn head_with_checksums(
+        &self,
+        key: &str,
+        version: Option<&str>,
+    ) -> Result<HeaderMap, E> {
+        let mut headers = HeaderMap::new();
+        headers.insert("x-amz-checksum-mode", HeaderValue::from_static("ENABLED"));
+        let request = Request::object(self, Method::HEAD, key).headers(headers);
+        request.query("versionId", version).finish().await
+    }
+
+    /// Whether an object has annotations; `None` if the store ignores the query, and sends the
+    /// object itself.
+    pub async fn has_annotations(
+        &self,
+        key: &str,
+        version: Option<&str>,
+    ) -> Result<Option<bool>, E> {
+        let request = Request::object(self, Method::GET, key).query("annotation", "");
+        let request = request.query("max-annotation-results", "1");
+        let (head, body) = request
+            .query("versionId", version)
+            .send()
+            .await?
+            .into_parts();
+        if head.headers.contains_key(ETAG) {
+            return Ok(None);
+        }
+        let xml = collect(body, SUBRESOURCE_MAX).await?;
+        Ok(Some(
+            String::from_utf8_lossy(&xml).contains("<AnnotationName>"),
+        ))
     }
 }
 

@@ -7,7 +7,7 @@ use http::{Method, Request};
 use parking_lot::Mutex;
 
 use super::{at, keys};
-use crate::mock::{MockBucket, MockServer, error, header, response};
+use crate::mock::{Loss, MockBucket, MockServer, error, header, response};
 use crate::s3::S3Client;
 use crate::{Checksum, Credentials, Endpoint, Location, Meter, Options, Seal, TierStore};
 
@@ -63,6 +63,66 @@ async fn only_a_checksum_that_is_enforced_is_trusted_and_it_is_bound_to_the_name
 }
 
 #[tokio::test]
+async fn an_acknowledged_upload_counts_only_once_the_tier_shows_it() {
+    let classes = [None, Some("DEEP_ARCHIVE".to_owned())];
+    let checksums = [None, Some(Checksum::Crc64Nvme)];
+    for (storage_class, checksum) in classes.iter().flat_map(|it| checksums.map(|sum| (it, sum))) {
+        let bucket = MockBucket::new("bucket");
+        bucket.enforce_checksums();
+        let server = bucket.serve().await;
+        let options = Options {
+            storage_class: storage_class.clone(),
+            checksum,
+            ..Options::default()
+        };
+        let tier = open(&at(&server.url), &keys(), &options);
+        for loss in [Loss::Dropped, Loss::Truncated, Loss::Altered] {
+            // An earlier object of the same length is no proof either.
+            tier.write("old", "first".into()).await.unwrap();
+            bucket.lose("", loss);
+            let name = format!("{loss:?}");
+            let results = [
+                tier.write("old", "other".into()).await,
+                tier.write_data(&name, "content".into()).await,
+                tier.ensure_data(&name, "content".into()).await.map(drop),
+            ];
+            assert!(results.iter().all(Result::is_err), "{loss:?}: {results:?}");
+            bucket.stop_faults();
+            assert_eq!(tier.ensure_data(&name, "content".into()).await, Ok(true));
+        }
+    }
+}
+
+#[tokio::test]
+async fn an_upload_is_read_back_if_its_etag_is_not_its_md5_or_its_seal_is_gone() {
+    let options = Options {
+        checksum: Some(Checksum::Md5),
+        ..Options::default()
+    };
+    let md5_of_x = "9dd4e461268c8034f5c8564e155c67a6";
+    for (etag, stored, is_accepted) in [
+        (md5_of_x.to_owned(), "not downloaded", true),
+        ("ab".repeat(16), "x", true),
+        ("ab".repeat(16), "y", false),
+        ("opaque".to_owned(), "x", true),
+        ("opaque".to_owned(), "y", false),
+    ] {
+        let server = MockServer::start(move |request| {
+            let etag = ("etag", etag.as_str());
+            let time = ("last-modified", "Tue, 01 Dec 2026 00:00:00 GMT");
+            match *request.method() {
+                Method::PUT => response(200, &[etag], ""),
+                Method::HEAD => response(200, &[etag, time, ("content-length", "1")], ""),
+                _ => response(200, &[etag, time], stored),
+            }
+        });
+        let server = server.await;
+        let tier = open(&at(&server.url), &keys(), &options);
+        assert_eq!(tier.write("a", "x".into()).await.is_ok(), is_accepted);
+    }
+}
+
+#[tokio::test]
 async fn a_bucket_that_retains_its_objects_passes_the_probe() {
     let written = Mutex::new(Vec::new());
     let server = MockServer::bucket("bucket", move |request| {
@@ -96,8 +156,9 @@ async fn a_proxy_gets_the_virtual_host_and_signed_encryption_and_class_headers()
         ..Options::default()
     };
     let tier = open(&at("http://store.invalid:9"), &keys(), &options);
-    tier.write_data("a", "x".into()).await.unwrap();
-    let put = requests.lock().pop().unwrap();
+    // The recorder stores nothing.
+    tier.write_data("a", "x".into()).await.unwrap_err();
+    let put = requests.lock().remove(0);
     assert_eq!(put.uri(), "http://bucket.store.invalid:9/p/a");
     for (name, value) in [
         ("content-md5", "ndTkYSaMgDT1yFZOFVxnpg=="),

@@ -11,7 +11,7 @@ use percent_encoding::utf8_percent_encode;
 
 use super::TierStore;
 use super::provider::{Addition, Headers, Provider};
-use super::verify::Sum;
+use super::verify::{Seal, Sum};
 use crate::s3::PATH;
 use crate::{Checksum, RemoteError, RestoreSpeed};
 
@@ -162,8 +162,8 @@ impl TierStore {
         .await
     }
 
-    /// Moves an online object to the tier's offline class, without a transfer.
-    pub(super) async fn archive(&self, name: &str) -> Result<(), RemoteError> {
+    /// Moves an online object of `len` bytes to the tier's offline class, without a transfer.
+    pub(super) async fn archive(&self, name: &str, len: u64) -> Result<(), RemoteError> {
         let class = self.options.storage_class.clone().unwrap_or_default();
         let change = match &*self.provider {
             Provider::S3 { bucket, .. } => {
@@ -182,20 +182,23 @@ impl TierStore {
         let sent = self.send(("archive", name), Vec::new(), options(change));
         match sent.await.map_err(|it| it.error) {
             // A copy can fail after its status was sent, and a repeated one finds an archive.
-            Ok(()) | Err(RemoteError::Archived(_)) => self.check_class(name).await,
+            Ok(()) | Err(RemoteError::Archived(_)) => self.check_class(name, len).await,
             Err(error) => Err(error),
         }
     }
 
-    /// Fails if the tier's class is offline and the object is not. A store that does not know the
-    /// copy's header would have stored its empty body.
-    pub(super) async fn check_class(&self, name: &str) -> Result<(), RemoteError> {
+    /// Fails if the tier's class is offline and the object is not, or if the object has changed. A
+    /// store that does not know the copy's header would have stored its empty body.
+    pub(super) async fn check_class(&self, name: &str, len: u64) -> Result<(), RemoteError> {
         let (listed, headers) = self.finish("find", name, self.stat(name).await).await?;
-        if !self.archives || (is_archived(&headers) && listed.len > 0) {
+        let cause = if self.archives && !is_archived(&headers) {
+            "the store did not change its class; check --storage-class"
+        } else if listed.len != len || self.seal_of(name, len, &headers) == Seal::Broken {
+            "the store changed its bytes with its class; check --storage-class"
+        } else {
             return Ok(());
-        }
-        let text = "the store did not change its class; check --storage-class".to_owned();
-        Err(RemoteError::Unavailable(text).context(self.subject("archive", name)))
+        };
+        Err(RemoteError::Unavailable(cause.to_owned()).context(self.subject("archive", name)))
     }
 
     fn encoded(&self, name: &str) -> String {

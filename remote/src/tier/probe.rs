@@ -96,8 +96,9 @@ impl TierStore {
         };
         let name = format!("probes/{nonce:032x}-class");
         let written = async {
-            self.write_data(&name, Bytes::from(name.repeat(8))).await?;
-            self.check_class(&name).await
+            let content = Bytes::from(name.repeat(8));
+            self.write_data(&name, content.clone()).await?;
+            self.check_class(&name, content.len() as u64).await
         };
         let written = written.await;
         let deleted = self.remove_probe(&name).await;

@@ -1,5 +1,5 @@
-//! Writes objects that are known to have arrived intact: by the provider's checksum, or else by
-//! reading them back.
+//! Writes objects that are known to be stored intact: a HEAD request shows their length and the
+//! provider's checksum, or else they are read back. An acknowledgement proves nothing.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -87,7 +87,7 @@ impl Sum {
     /// The MD5 that an ETag may be.
     fn in_etag(headers: &Headers) -> Option<Self> {
         let digest = hex::decode(headers.get("etag")?.trim_matches('"')).ok()?;
-        Some(Self(Checksum::Md5, STANDARD.encode(digest)))
+        (digest.len() == 16).then(|| Self(Checksum::Md5, STANDARD.encode(digest)))
     }
 
     fn seal(&self, name: &str, len: u64) -> String {
@@ -119,8 +119,9 @@ impl TierStore {
     /// back, so without a trusted checksum it gets its class afterwards.
     pub async fn write_data(&self, name: &str, bytes: Bytes) -> Result<(), RemoteError> {
         if self.archives && !self.trusts_checksums() {
+            let len = bytes.len() as u64;
             self.write_in(name, bytes, None).await?;
-            return self.archive(name).await;
+            return self.archive(name, len).await;
         }
         let class = self.options.storage_class.as_deref();
         self.write_in(name, bytes, class).await
@@ -133,8 +134,9 @@ impl TierStore {
         if !self.holds(name, &bytes, sum.as_ref()).await? {
             return self.write_data(name, bytes).await.map(|()| true);
         }
-        if self.archives && !self.trusts_checksums() && self.check_class(name).await.is_err() {
-            self.archive(name).await?;
+        let len = bytes.len() as u64;
+        if self.archives && !self.trusts_checksums() && self.check_class(name, len).await.is_err() {
+            self.archive(name, len).await?;
         }
         Ok(false)
     }
@@ -156,7 +158,7 @@ impl TierStore {
         headers.get(&format!("{}-meta-{SEAL}", self.provider.prefix()))
     }
 
-    fn seal_of(&self, name: &str, len: u64, headers: &Headers) -> Seal {
+    pub(super) fn seal_of(&self, name: &str, len: u64, headers: &Headers) -> Seal {
         let Some(stored) = self.stored_seal(headers) else {
             return Seal::Unknown;
         };
@@ -211,16 +213,22 @@ impl TierStore {
         class: Option<&str>,
     ) -> Result<(), RemoteError> {
         let sum = self.sum(std::slice::from_ref(&bytes)).await;
-        let never = format!("it was written {ATTEMPTS} times and never read back intact");
+        let never = format!("it was written {ATTEMPTS} times and never found intact");
         let mut error = RemoteError::Unavailable(format!("{never}; check the tier's storage"))
             .context(self.subject("write", name));
         for _ in 0..ATTEMPTS {
             let put = self.put_as(name, vec![bytes.clone()], sum.as_ref(), class);
             match put.await {
-                Ok(()) if self.trusts_checksums() || self.reads_back(name, &bytes).await? => {
-                    return Ok(());
+                Ok(()) => {
+                    let is_stored = match self.trusts_checksums() {
+                        true => self.holds(name, &bytes, sum.as_ref()).await?,
+                        false => self.reads_back(name, &bytes).await?,
+                    };
+                    if is_stored {
+                        return Ok(());
+                    }
+                    tracing::trace!(target: "guard", "a tier lacks an upload that it acknowledged");
                 }
-                Ok(()) => {}
                 // An earlier attempt may have stored the object that cannot be replaced.
                 Err(error)
                     if is_retained(&error) || matches!(error.error, RemoteError::Archived(_)) =>
@@ -248,12 +256,36 @@ impl TierStore {
             Ok(_) | Err(RemoteError::NotFound(_)) => return Ok(false),
             Err(error) => return Err(error.context(self.subject("find", name))),
         };
-        let is_ours =
-            sum.is_some_and(|sum| self.stored_seal(&headers) == Some(&sum.seal(name, len)));
         // Without a trusted checksum, an object is archived only after it was read back.
-        match self.trusts_checksums() || super::archive::is_archived(&headers) {
-            true => Ok(is_ours && self.seal_of(name, len, &headers) != Seal::Broken),
-            false => self.reads_back(name, bytes).await,
+        let is_archived = super::archive::is_archived(&headers);
+        let sum = sum.filter(|_| self.trusts_checksums() || is_archived);
+        match sum.map_or(Seal::Unknown, |sum| self.compare(name, len, sum, &headers)) {
+            Seal::Intact => Ok(true),
+            Seal::Broken => Ok(false),
+            Seal::Unknown => Ok(!is_archived && self.reads_back(name, bytes).await?),
+        }
+    }
+
+    /// Compares the headers of an object that has the right length with the checksum of an upload.
+    /// An earlier object of the same name may have that length too.
+    fn compare(&self, name: &str, len: u64, sum: &Sum, headers: &Headers) -> Seal {
+        if let Some(reported) = Sum::reported(sum.0, headers) {
+            return match reported == *sum {
+                true => Seal::Intact,
+                false => Seal::Broken,
+            };
+        }
+        let encryption = headers.get("x-amz-server-side-encryption");
+        let may_be_md5 = sum.0 == Checksum::Md5 && encryption.is_none_or(|kind| kind == "AES256");
+        let is_upload = match Sum::in_etag(headers).filter(|_| may_be_md5) {
+            Some(etag) => etag == *sum,
+            // The provider has checked the upload that brought this seal, and shows no checksum.
+            None => self.stored_seal(headers) == Some(&sum.seal(name, len)),
+        };
+        match is_upload {
+            true => Seal::Intact,
+            // Some stores drop user metadata, or have ETags that only look like an MD5.
+            false => Seal::Unknown,
         }
     }
 

@@ -176,6 +176,8 @@ codes! {
     TIER_DAMAGED = Code::new("tier_damaged", Warning,
         ["Those objects have one copy less.", "tier list"])
         .ends("has no more damaged copies");
+    TIER_SCRUB_FAULTS = Code::new("tier_scrub_faults", Warning,
+        ["The tier may lose further copies.", "job list"]);
     JOB_ENTRIES_FAILING = Code::new("job_entries_failing", Warning,
         ["They are tried again later.", "job list"]);
     JOB_SETTINGS = Code::new("job_settings", Warning,

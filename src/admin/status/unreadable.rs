@@ -43,8 +43,7 @@ pub(crate) async fn finding(inventory: &Inventory, facts: &Facts) -> Option<Heal
     let names = BTreeSet::from_iter(join_all(lookups).await.into_iter().flatten());
     let advice = match names.iter().any(|(_, is_on_tier)| *is_on_tier) {
         true => format!(
-            "; one that is {ON_TIER} is read from there, and `enfilade tier migrate` and then \
-             `enfilade tier recall` replace its local data"
+            "; one that is {ON_TIER} is read and repaired from there; see `enfilade job list`"
         ),
         false => String::new(),
     };

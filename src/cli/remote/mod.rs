@@ -36,7 +36,14 @@ pub enum RemoteCommand {
     /// Shows a remote bucket or webhook.
     Show(NameArgs),
     /// Changes the address or credentials of a remote.
-    Update(UpdateArgs),
+    Update {
+        #[command(flatten)]
+        args: UpdateArgs,
+        /// How imports verify the bucket's objects: `read-twice` is for a source whose ETags only
+        /// look like MD5s [default: checksum].
+        #[arg(long, value_name = "METHOD", value_parser = ["checksum", "read-twice"])]
+        verify: Option<String>,
+    },
     /// Removes a remote that nothing refers to.
     Remove(RemoveArgs),
 }
@@ -93,7 +100,9 @@ pub(crate) async fn run(command: &RemoteCommand) -> Result<()> {
         RemoteCommand::Add(args) => add(PATH, args, &TierArgs::default()).await,
         RemoteCommand::List(args) => show(args, PATH, |all: &Vec<_>| format_remotes(all)).await,
         RemoteCommand::Show(args) => describe(PATH, args).await,
-        RemoteCommand::Update(args) => update(PATH, args, &TierArgs::default()).await,
+        RemoteCommand::Update { args, verify } => {
+            update(PATH, args, &TierArgs::verifying(verify.clone())).await
+        }
         RemoteCommand::Remove(args) => remove(PATH, args).await,
     }
 }

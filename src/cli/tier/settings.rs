@@ -51,6 +51,14 @@ pub struct TierArgs {
 }
 
 impl TierArgs {
+    /// Only `--verify`, which applies to remote buckets too.
+    pub(crate) fn verifying(verify: Option<String>) -> Self {
+        Self {
+            verify,
+            ..Self::default()
+        }
+    }
+
     /// Adds the flags that were given.
     pub(crate) fn apply(&self, settings: &mut RemoteSettings) {
         settings.keep_deleted_seconds = self.keep_deleted;
@@ -65,7 +73,7 @@ impl TierArgs {
         options.read_back = self
             .verify
             .as_ref()
-            .map(|method| method.eq_ignore_ascii_case("read-back"));
+            .map(|method| !method.eq_ignore_ascii_case("checksum"));
         options.prices = self.price.iter().cloned().collect();
     }
 }

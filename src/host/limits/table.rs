@@ -230,7 +230,7 @@ pub(super) const SETTINGS: &[Setting] = &[
         name: "scrub_period",
         unit: Unit::Time,
         bounds: (DAY, 365 * DAY),
-        note: "time for one full scrub; bounds how long silent corruption goes undetected",
+        note: "time for one full scrub of drives and tiers; bounds how long damage goes undetected",
         field: |limits| &mut limits.node.scrub_period,
     },
     Setting {

@@ -114,7 +114,7 @@ impl Tier {
         self.state.lock().served.iter().filter(is_such).count()
     }
 
-    /// From now on a wrong `Content-MD5` is refused, and an acknowledged upload is never lost.
+    /// From now on a wrong `Content-MD5` is refused.
     pub fn enforce_checksums(&self) {
         self.state.lock().bucket.checks_md5 = true;
     }
@@ -212,8 +212,7 @@ impl State {
         if self.refusal.as_ref().is_some_and(is_refused) {
             return Some(Fault::Throttling);
         }
-        let is_possible = |it: &(_, _)| it.0 != Fault::LostUpload || !self.bucket.checks_md5;
-        let (fault, share) = self.fault.filter(is_possible)?;
+        let (fault, share) = self.fault?;
         let affected = fault.applies_to(head) && self.rng.random_bool(share);
         self.injected.extend(affected.then_some(fault));
         affected.then_some(fault)

@@ -43,7 +43,8 @@ pub(crate) async fn read_stored(
     read_patiently(store, at, found, range, None).await
 }
 
-/// Like [`read_stored`]. An outage of the last location must last for `patience` to end the read.
+/// Like [`read_stored`], for a job if it has `patience`. An outage of the last location must last
+/// that long to end the read, and bytes from an adopted bucket are verified in any case.
 pub(crate) async fn read_patiently(
     store: &Store,
     at: &ObjectKey,
@@ -237,7 +238,7 @@ fn no_location() -> ReadError {
 ///
 /// # Errors
 /// When the first block cannot be fetched or is invalid.
-async fn read_copy(
+pub(crate) async fn read_copy(
     store: &Store,
     at: &ObjectKey,
     record: &ObjectRecord,

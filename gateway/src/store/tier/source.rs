@@ -1,5 +1,7 @@
 //! Reads a version's original from an adopted bucket.
 
+mod checksum;
+
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,9 +16,9 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 use http::HeaderMap;
 use parking_lot::Mutex;
 
+use self::checksum::{Checksum, Parts};
 use super::ahead::{self, Blocks};
 use super::seal::{plain_range, seal};
-use crate::path::digest::md5::Md5;
 use crate::path::types::{ReadError, ReadStream, TierError};
 use crate::store::Store;
 
@@ -43,8 +45,9 @@ pub(crate) async fn read_source(
     Ok(seal(plain.await?, &key, range, record.len))
 }
 
-/// Reads a range, pinned by version id and ETag. A read of the whole object is compared with an
-/// ETag that is an MD5, before its last bytes are returned.
+/// Reads a range, pinned by version id and ETag. A read of the whole object is compared with its
+/// checksum, before its last bytes are returned. A job, which alone has `patience`, may replace the
+/// original by what it reads, so without a checksum it reads everything twice.
 async fn read_original(
     store: &Store,
     at: &ObjectKey,
@@ -57,34 +60,38 @@ async fn read_original(
     }
     let (remotes, remote) = (Arc::clone(&store.remotes), copy.remote);
     let opened = async {
-        let client = remotes.bucket(remote).await.map_err(unavailable)?;
-        let version = Some(copy.name.as_str()).filter(|name| !name.is_empty());
-        let first = Some(ahead::first_part(&range));
-        let get = client.get(&at.key, version, first, Some(&record.etag));
-        let (headers, body) = match get.await {
-            // The credentials work, so waiting would not help, and would hold up the other objects.
-            Err(error @ RemoteError::Denied(_)) if client.probe().await.is_ok() => {
-                return Err(TierError::Damaged(format!(
-                    "the source of the import refuses this object: {error}; make it readable \
-                     there, and run `enfilade tier recall`"
-                )));
-            }
-            response => response.map_err(classify)?,
-        };
-        let is_whole = range == (0..record.len);
-        let md5 = md5_of(&record.etag, &headers).filter(|_| is_whole);
         let original = Arc::new(Original {
-            client,
+            client: remotes.bucket(remote).await.map_err(unavailable)?,
             key: at.key.clone(),
-            version: version.map(str::to_owned),
+            version: Some(copy.name.clone()).filter(|name| !name.is_empty()),
             etag: record.etag.clone(),
-            first: Mutex::new(Some(body)),
+            len: record.len,
         });
-        let open = move |range| Arc::clone(&original).open(range);
+        let is_job = patience.is_some();
+        let distrusts = remotes.get(remote).is_some_and(|it| it.options.read_back);
+        let has_checksum = range == (0..record.len) && !distrusts;
+        // Before the download begins, which would time out meanwhile.
+        let parts = match has_checksum {
+            true => Parts::of(&original, is_job).await?,
+            false => None,
+        };
+        let (headers, first) = original.begin(&range).await?;
+        let mut checksum = match parts {
+            Some(parts) => Some(Checksum::Parts(Box::new(parts))),
+            None if has_checksum => Checksum::in_etag(&original, &headers),
+            None => None,
+        };
+        if checksum.is_none() && has_checksum && is_job {
+            checksum = Checksum::stored(&original).await?;
+        }
+        let mut body = original.read(store, range.clone(), patience, Some(first));
+        if checksum.is_none() && is_job {
+            body = agreed(body, original.read(store, range.clone(), patience, None));
+        }
         let mut checked = CheckedBody {
-            body: ahead::read_patiently(store, range.clone(), patience, open),
+            body,
             left: range.end - range.start,
-            md5: md5.map(|expected| (Md5::default(), expected)),
+            checksum,
             held: Vec::new(),
         };
         // An error in the first piece can still become the status of the response.
@@ -112,29 +119,88 @@ struct Original {
     key: String,
     version: Option<String>,
     etag: String,
-    /// The response for the first range, which was requested for its headers.
-    first: Mutex<Option<ByteStream>>,
+    len: u64,
 }
 
 impl Original {
-    fn open(self: Arc<Self>, range: Range<u64>) -> Blocks {
-        let first = self.first.lock().take();
-        let response = async move {
-            let (version, etag) = (self.version.as_deref(), Some(self.etag.as_str()));
-            match first {
-                Some(body) => Ok(body),
-                None => Ok((self
-                    .client
-                    .get(&self.key, version, Some(range), etag)
-                    .await?)
-                    .1),
-            }
-        };
-        stream::once(response)
-            .try_flatten()
-            .map_err(classify)
-            .boxed()
+    async fn get(&self, range: Range<u64>) -> Result<(HeaderMap, ByteStream), RemoteError> {
+        let version = self.version.as_deref();
+        let get = self
+            .client
+            .get(&self.key, version, Some(range), Some(&self.etag));
+        get.await
     }
+
+    /// Requests the first part of a range.
+    async fn begin(&self, range: &Range<u64>) -> Result<(HeaderMap, ByteStream), TierError> {
+        match self.get(ahead::first_part(range)).await {
+            // The credentials work, so waiting would not help, and would hold up the other objects.
+            Err(error @ RemoteError::Denied(_)) if self.client.probe().await.is_ok() => {
+                Err(TierError::Damaged(format!(
+                    "the source of the import refuses this object: {error}; make it readable \
+                     there, and run `enfilade tier recall`"
+                )))
+            }
+            response => response.map_err(classify),
+        }
+    }
+
+    /// Reads a range. `first` is the response to [`Self::begin`].
+    fn read(
+        self: &Arc<Self>,
+        store: &Store,
+        range: Range<u64>,
+        patience: Option<Duration>,
+        first: Option<ByteStream>,
+    ) -> Blocks {
+        let original = Arc::clone(self);
+        let first = Arc::new(Mutex::new(first));
+        let open = move |range| {
+            let original = Arc::clone(&original);
+            let first = first.lock().take();
+            let response = async move {
+                match first {
+                    Some(body) => Ok(body),
+                    None => original.get(range).await.map(|(_, body)| body),
+                }
+            };
+            stream::once(response)
+                .try_flatten()
+                .map_err(classify)
+                .boxed()
+        };
+        ahead::read_patiently(store, range, patience, open)
+    }
+}
+
+/// The bytes of `first`, each once `second` has shown the same.
+fn agreed(first: Blocks, second: Blocks) -> Blocks {
+    let start = (first, second, Bytes::new());
+    let pieces = stream::try_unfold(start, |(mut first, mut second, mut other)| async move {
+        let Some(piece) = first.try_next().await? else {
+            return Ok(None);
+        };
+        let mut rest = piece.clone();
+        while !rest.is_empty() {
+            if other.is_empty() {
+                other = second.try_next().await?.ok_or_else(wrong_length)?;
+            }
+            let len = rest.len().min(other.len());
+            if rest.split_to(len) != other.split_to(len) {
+                return Err(TierError::Damaged(
+                    "two reads from the source of the import gave different bytes; check its \
+                     storage and the network, and run `enfilade tier recall`"
+                        .to_owned(),
+                ));
+            }
+        }
+        Ok(Some((piece, (first, second, other))))
+    });
+    pieces.fuse().boxed()
+}
+
+fn wrong_length() -> TierError {
+    TierError::Unavailable("the source of the import sent a wrong number of bytes".to_owned())
 }
 
 fn unavailable(error: RemoteError) -> TierError {
@@ -150,39 +216,26 @@ fn classify(error: RemoteError) -> TierError {
     }
 }
 
-/// The MD5 that an ETag holds. With SSE-KMS, an ETag only looks like one.
-fn md5_of(etag: &str, headers: &HeaderMap) -> Option<[u8; 16]> {
-    let encryption = headers.get("x-amz-server-side-encryption");
-    let md5 = hex::decode(etag).ok()?.try_into().ok()?;
-    encryption
-        .is_none_or(|kind| kind == "AES256")
-        .then_some(md5)
-}
-
 /// The bytes at the end of a read that are returned only after the checks. A smaller object is
 /// thus checked before the response starts.
 const TAIL: u64 = 256 << 10;
 
-/// A response body that must have a length, and may have to match an MD5.
+/// A response body that must have a length, and may have to match a checksum.
 struct CheckedBody {
     body: Blocks,
     left: u64,
-    md5: Option<(Md5, [u8; 16])>,
+    checksum: Option<Checksum>,
     /// The tail: at most [`TAIL`] bytes and one piece.
     held: Vec<u8>,
 }
 
 impl CheckedBody {
     async fn next(&mut self) -> Result<Option<Bytes>, TierError> {
-        let wrong_length = || {
-            let text = "the source of the import sent a wrong number of bytes";
-            TierError::Unavailable(text.to_owned())
-        };
         while let Some(bytes) = self.body.try_next().await? {
             let left = self.left.checked_sub(bytes.len() as u64);
             self.left = left.ok_or_else(wrong_length)?;
-            if let Some((md5, _)) = &mut self.md5 {
-                md5.update(&bytes);
+            if let Some(checksum) = &mut self.checksum {
+                checksum.update(&bytes);
             }
             if self.left >= TAIL {
                 return Ok(Some(bytes));
@@ -193,11 +246,12 @@ impl CheckedBody {
         if self.left > 0 {
             return Err(wrong_length());
         }
-        if let Some((md5, expected)) = self.md5.take()
-            && md5.finish() != expected
-        {
-            let text = "the bytes from the source of the import do not match their ETag";
-            return Err(TierError::Damaged(text.to_owned()));
+        if self.checksum.take().is_some_and(|sum| !sum.matches()) {
+            return Err(TierError::Damaged(
+                "the bytes from the source of the import do not match their ETag or checksum; \
+                 check the object there, and run `enfilade tier recall`"
+                    .to_owned(),
+            ));
         }
         let tail = std::mem::take(&mut self.held);
         Ok((!tail.is_empty()).then(|| tail.into()))
@@ -207,6 +261,7 @@ impl CheckedBody {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::path::digest::md5::Md5;
 
     /// The number of bytes returned, and the error that ended the read.
     async fn read(sent: &[u8], original: &[u8]) -> (usize, Option<TierError>) {
@@ -216,7 +271,7 @@ mod tests {
         let mut checked = CheckedBody {
             body: stream::iter(Vec::from_iter(pieces)).boxed(),
             left: original.len() as u64,
-            md5: Some((Md5::default(), md5.finish())),
+            checksum: Some(Checksum::Md5(Md5::default(), md5.finish())),
             held: Vec::new(),
         };
         let mut all = Vec::new();
@@ -250,12 +305,17 @@ mod tests {
         }
     }
 
-    #[test]
-    fn only_a_plain_etag_is_taken_for_an_md5() {
-        let (etag, mut headers) = ("ab".repeat(16), HeaderMap::new());
-        assert_eq!(md5_of(&etag, &headers), Some([0xab; 16]));
-        assert_eq!(md5_of(&format!("{etag}-2"), &headers), None);
-        headers.insert("x-amz-server-side-encryption", "aws:kms".parse().unwrap());
-        assert_eq!(md5_of(&etag, &headers), None);
+    #[tokio::test]
+    async fn two_reads_agree_whatever_their_pieces_and_end_at_the_first_difference() {
+        let blocks = |bytes: &'static [u8], len| {
+            stream::iter(bytes.chunks(len).map(Bytes::from_static).map(Ok)).boxed()
+        };
+        for (second, agreeing) in [("abcdefgh", 8), ("abcdXfgh", 3), ("abcdefg", 6)] {
+            let pieces = agreed(blocks(b"abcdefgh", 3), blocks(second.as_bytes(), 2));
+            let pieces: Vec<_> = pieces.collect().await;
+            let bytes = Vec::from_iter(pieces.iter().flatten().flatten().copied());
+            assert_eq!(bytes, b"abcdefgh"[..agreeing]);
+            assert_eq!(pieces.iter().any(Result::is_err), agreeing < 8);
+        }
     }
 }

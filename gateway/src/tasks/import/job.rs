@@ -1,5 +1,7 @@
 //! The job that lists a source bucket into records.
 
+use std::sync::atomic::AtomicU32;
+
 use enfilade_core::api::command::{ImportAs, KeyOp, Versioning};
 use enfilade_core::api::document::{DocumentEdit, DocumentKey, OBJECT_LOCK};
 use enfilade_core::api::extension::StoredClass;
@@ -104,9 +106,9 @@ impl Handler for ImportJob {
             return Ok(());
         }
         Err(JobError::Failed(format!(
-            "{failed} versions of the source are unreadable or would lose their lock or \
-             encryption, so the bucket stays read-only; fix the cause and repeat `enfilade bucket \
-             import`, or repeat it with --skip-unreadable or --accept-loss"
+            "{failed} versions of the source are unreadable or would lose their lock, \
+             encryption or metadata, so the bucket stays read-only; fix the cause and repeat \
+             `enfilade bucket import`, or repeat it with --skip-unreadable or --accept-loss"
         )))
     }
 
@@ -170,6 +172,7 @@ pub(super) async fn open_source(
         client,
         is_versioned,
         has_lock,
+        unanswered: AtomicU32::new(0),
     })
 }
 
@@ -304,6 +307,8 @@ impl Run<'_> {
     /// an unreadable current version.
     async fn import(&self, key: &SourceKey) -> Result<KeyReport, JobError> {
         let (task, mut records, mut losses, mut cause) = (self.task, Vec::new(), Vec::new(), None);
+        // The first version that would lose something.
+        let mut affected = None;
         for entry in &key.versions {
             task.pace(0).await;
             let class = match &self.bucket {
@@ -316,6 +321,7 @@ impl Run<'_> {
                 Err(JobError::Failed(text)) => cause = cause.or(Some(text)),
                 Err(error) => return Err(error),
             }
+            affected = affected.or((!losses.is_empty()).then_some(entry));
         }
         if !records.first().is_some_and(|(entry, _)| entry.latest) {
             cause.get_or_insert_with(|| "the listing has no current version".to_owned());
@@ -326,7 +332,10 @@ impl Run<'_> {
         }
         let is_present = self.is_present(key, &records, &mut losses).await?;
         if let Some(loss) = losses.first().filter(|_| !self.parameters.accept_loss) {
-            cause = Some(format!("it would lose {loss}"));
+            cause = Some(match affected.and_then(|entry| entry.version.as_ref()) {
+                Some(version) => format!("version {version} would lose {loss}"),
+                None => format!("it would lose {loss}"),
+            });
             records.clear();
         }
         let mut report = KeyReport::of(key, records.iter().map(|(entry, _)| *entry));

@@ -3,6 +3,8 @@
 //! Each function returns the most protection that it can give, and adds to `losses` what that
 //! lacks. A loss names no object, so that equal ones are counted together.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use enfilade_core::api::document::OBJECT_LOCK;
 use enfilade_core::api::extension::{Encryption, KeySource};
@@ -157,6 +159,7 @@ pub(super) async fn lock(
         losses.push(format!("the object lock: {error}"));
         Lock::default()
     });
+    let is_held = note_unknown_locks(headers, losses);
     if !has_lock {
         if lock != Lock::default() {
             losses.push("the object lock: the source shows no object lock configuration".into());
@@ -188,5 +191,32 @@ pub(super) async fn lock(
             )),
         }
     }
-    Ok(lock)
+    Ok(Lock {
+        legal_hold: lock.legal_hold || is_held,
+        ..lock
+    })
+}
+
+/// Names the protections in the headers that no lock here can express, and returns whether there
+/// are any. Their end is unknown, so a legal hold stands in for them.
+fn note_unknown_locks(headers: &HeaderMap, losses: &mut Vec<String>) -> bool {
+    const EVENT_HOLD: &str = "x-amz-object-lock-event-hold";
+    // The release of an event hold has fixed the date of the retention.
+    let is_released = headers.get(EVENT_HOLD).is_some_and(|hold| hold == "OFF");
+    let known = [lock::MODE, lock::RETAIN_UNTIL, lock::LEGAL_HOLD];
+    let mut unknown = BTreeSet::new();
+    for (name, value) in headers {
+        let name = name.as_str();
+        if !name.starts_with("x-amz-object-lock-") || known.contains(&name) || value.is_empty() {
+            continue;
+        }
+        if !name.starts_with(EVENT_HOLD) {
+            unknown.insert(format!("the protection {name}"));
+        } else if !is_released {
+            unknown.insert("the event hold".to_owned());
+        }
+    }
+    let loss = |name| format!("{name}: it is not supported, so only a legal hold can stand in");
+    losses.extend(unknown.iter().map(loss));
+    !unknown.is_empty()
 }

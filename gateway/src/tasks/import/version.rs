@@ -1,6 +1,7 @@
 //! Builds the record of one version of the source.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU32, Ordering};
 
 use enfilade_core::api::extension::{Extension, Extensions, StoredClass};
 use enfilade_core::api::key::KEY_LEN_MAX;
@@ -19,6 +20,10 @@ use crate::store::text::attributes::kept_headers;
 /// The storage classes in which S3 keeps objects offline.
 const ARCHIVE_CLASSES: [&str; 2] = ["GLACIER", "DEEP_ARCHIVE"];
 
+/// After this many requests for annotations in a row without an answer, the source is taken to have
+/// no such feature. That saves a request for each version.
+const UNANSWERED_MAX: u32 = 100;
+
 /// The bucket that is imported.
 pub(super) struct Source {
     pub(super) id: RemoteId,
@@ -26,6 +31,8 @@ pub(super) struct Source {
     pub(super) is_versioned: bool,
     /// Whether it has object lock, and the new bucket therefore too.
     pub(super) has_lock: bool,
+    /// The latest requests for annotations that it has refused or not understood.
+    pub(super) unanswered: AtomicU32,
 }
 
 /// Only an outage is worth a retry: the source does not change its other responses.
@@ -76,6 +83,7 @@ impl Source {
             let encryption = protection::encryption(task.store(), &headers, losses).await?;
             extensions = encryption.map(Extension::Encryption).into_iter().collect();
             extensions.set_class(class);
+            self.note_omissions(task, entry, &headers, losses).await?;
         }
         let record = ObjectRecord {
             // The partition assigns the version id.
@@ -119,6 +127,45 @@ impl Source {
         let source = (&self.client, self.has_lock);
         attributes.lock = protection::lock(source, entry, &headers, losses).await?;
         Ok(Some((attributes, headers)))
+    }
+
+    /// Adds the metadata of a version that no record can hold to `losses`.
+    async fn note_omissions(
+        &self,
+        task: &TaskContext,
+        entry: &Entry,
+        headers: &HeaderMap,
+        losses: &mut Vec<String>,
+    ) -> Result<(), JobError> {
+        if headers
+            .get("x-amz-missing-meta")
+            .is_some_and(|count| count != "0")
+        {
+            let loss = "user metadata: the source cannot send it in headers (x-amz-missing-meta)";
+            losses.push(loss.to_owned());
+        }
+        if self.unanswered.load(Ordering::Relaxed) >= UNANSWERED_MAX {
+            return Ok(());
+        }
+        let response = self
+            .client
+            .has_annotations(&entry.key, entry.version.as_deref());
+        match response.await {
+            Ok(Some(has_any)) => {
+                self.unanswered.store(0, Ordering::Relaxed);
+                losses.extend(has_any.then(|| "its annotations: they are not supported".into()));
+                return Ok(());
+            }
+            Err(error @ RemoteError::Unavailable(_)) => return Err(error.into()),
+            Err(RemoteError::Denied(_)) => task.progress(|progress| {
+                progress.note(
+                    "the source denies s3:ListObjectAnnotations, so annotations may be missing",
+                );
+            }),
+            Ok(None) | Err(_) => {}
+        }
+        self.unanswered.fetch_add(1, Ordering::Relaxed);
+        Ok(())
     }
 
     /// The headers of a version that is readable and unchanged.

@@ -15,7 +15,7 @@ use enfilade_placement::{BlobId, Profile, VolumeKind};
 use enfilade_storage_node::api::shape::Shape;
 
 pub(crate) use self::job::handler;
-pub(crate) use self::redundancy::check_redundancy;
+pub(crate) use self::redundancy::{blobs_of, check_redundancy};
 pub(crate) use self::version::{move_to_class, shrink};
 use crate::path::settings::{FRAGMENT_OVERHEAD, PathSettings};
 use crate::store::class::is_chosen;

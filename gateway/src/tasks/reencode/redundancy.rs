@@ -59,7 +59,7 @@ pub(crate) async fn check_redundancy(
 }
 
 /// All blobs of a version that has local data.
-pub(super) async fn blobs_of(
+pub(crate) async fn blobs_of(
     task: &TaskContext,
     at: &ObjectKey,
     record: &ObjectRecord,

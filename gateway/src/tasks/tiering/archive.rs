@@ -105,7 +105,11 @@ pub(super) async fn last_chunk(
     Ok(Arc::new(State { stored, restore }))
 }
 
-async fn restore(
+/// Restores one copy, unless it is online.
+///
+/// # Errors
+/// As for [`await_online`].
+pub(super) async fn restore(
     task: &TaskContext,
     record: &ObjectRecord,
     copy: &RemoteCopy,

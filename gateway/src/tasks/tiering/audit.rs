@@ -28,9 +28,13 @@ use crate::jobs::{DynHandler, Handler, JobError, JobSpec, TaskContext};
 use crate::path::types::TierError;
 use crate::store::tier::is_ours;
 use crate::store::tier::pack::Slots;
+use crate::store::tier::read::report;
 use crate::store::{AMENDMENTS_MAX, Change};
 
-/// The handler of an audit or a sweep.
+/// The first word of the note about a repair.
+pub(super) const REPAIRED: &str = "repaired";
+
+/// The handler of an audit, a scrub or a sweep.
 pub(crate) fn handler(spec: &JobSpec) -> Option<Box<dyn DynHandler>> {
     match *spec {
         JobSpec::Audit { tier, deep, repair } => {
@@ -49,6 +53,11 @@ pub(crate) fn handler(spec: &JobSpec) -> Option<Box<dyn DynHandler>> {
                 repair,
             }))
         }
+        JobSpec::Scrub { tier } => Some(Box::new(Audit {
+            tier,
+            depth: Depth::Quick,
+            repair: true,
+        })),
         JobSpec::Sweep { tier, repair } => Some(Box::new(Sweep { tier, repair })),
         _ => None,
     }
@@ -135,7 +144,10 @@ impl Pass<'_> {
             };
             // Boxed, because scans hold many of these futures.
             match Box::pin(self.audit(&subject, &record, copy)).await {
-                Err(error @ JobError::Failed(_)) => finding = Err(error),
+                Err(JobError::Failed(cause)) => {
+                    self.raise_alert(&subject, &cause);
+                    finding = Err(JobError::Failed(cause));
+                }
                 result => result?,
             }
         }
@@ -420,8 +432,18 @@ impl Pass<'_> {
 
     fn repaired(&self, subject: &Subject<'_>, finding: &str) {
         let (bucket, key) = (&subject.bucket.name, &subject.at.key);
-        let note = format!("repaired {bucket}/{key}: {finding}");
+        let note = format!("{REPAIRED} {bucket}/{key}: {finding}");
         self.task.progress(|progress| progress.note(note));
+        self.raise_alert(subject, finding);
+    }
+
+    /// Nobody reads the output of a scrub, and a tier that loses copies needs attention even if all
+    /// were repaired.
+    fn raise_alert(&self, subject: &Subject<'_>, finding: &str) {
+        if matches!(self.task.spec(), JobSpec::Scrub { .. }) {
+            let damage = TierError::Damaged(finding.to_owned());
+            report(self.task.store(), self.job.tier, &subject.at, damage);
+        }
     }
 }
 

@@ -135,8 +135,10 @@ pub(super) fn upload(
     if tier.options.trusted_checksum().is_none() {
         let class_changes = if tier.archives() { data } else { 0 };
         charge.milli_writes += class_changes;
-        (charge.milli_reads, charge.down) = (charge.milli_writes, up);
+        charge.down = up;
     }
+    // Each write is verified by a HEAD or a GET.
+    charge.milli_reads = charge.milli_writes;
     charge
 }
 

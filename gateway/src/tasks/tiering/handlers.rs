@@ -11,6 +11,7 @@ use super::erase::{delete_pack_if_empty, erase, erase_if_released, release};
 use super::inventory::{has_lasting, outlives_release};
 use super::locks::{apply_lift, is_locked_on_tier};
 use super::repack::Repack;
+use super::repair::Repair;
 use super::{Goal, find_bucket, moves, place, reload, rules, sync_manifest};
 use crate::jobs::{DynHandler, Handler, JobError, JobSpec, TaskContext};
 use crate::store::tier::format::Component;
@@ -24,13 +25,14 @@ const LOCKED_ON_TIER: &str =
 /// false 404 would leave the copy on the tier until an audit.
 const TOMBSTONE_CHECKS: u32 = 4;
 
-/// The handler of a move, of repacking, or of a queue of manifests, garbage or recalls.
+/// The handler of a move, of repacking or repair, or of a queue of manifests, garbage or recalls.
 pub(crate) fn handler(spec: &JobSpec) -> Option<Box<dyn DynHandler>> {
     match spec.clone() {
         JobSpec::Queue(Queue::Manifests(tier)) => Some(Box::new(Manifests(tier))),
         JobSpec::Queue(Queue::Garbage(tier)) => Some(Box::new(Garbage(tier))),
         JobSpec::Queue(Queue::Recalls) => Some(Box::new(Recalls)),
         JobSpec::Repack { tier } => Some(Box::new(Repack(tier))),
+        JobSpec::Repair => Some(Box::new(Repair)),
         _ => moves::handler(spec),
     }
 }

@@ -3,8 +3,8 @@
 //! `place` decides the steps that bring a version to a goal; `upload` and `recall` move the
 //! bytes. `manifest` describes the copies, `describe` keeps that current, and `handlers` connects
 //! all this to jobs and queues. `archive` restores offline copies, and `erase` and `repack` delete
-//! copies. `members` lets those in a pack share their requests. The format of chunks and packs, and
-//! reads, are in `store::tier`.
+//! copies. `repair` replaces corrupt local data from them. `members` lets those in a pack share
+//! their requests. The format of chunks and packs, and reads, are in `store::tier`.
 
 mod archive;
 pub(crate) mod audit;
@@ -22,6 +22,7 @@ mod place;
 mod recall;
 pub(crate) mod recover;
 mod repack;
+mod repair;
 pub mod rules;
 mod sweep;
 #[cfg(test)]

@@ -92,6 +92,7 @@ async fn download(
     let (start, len) = (lens[..staged].iter().sum(), found.record.stored_len());
     let relocation = Relocation::begin(version.task, &version.at, redundancy, len - start).await;
     let mut relocation = relocation.map_err(failed)?;
+    let resumes = !is_adopted(&found.record);
     let mut hold = None;
     let (mut source, _memory) = match read_member(version, &found.record).await? {
         Some((source, member)) => (source, Some(member)),
@@ -116,8 +117,14 @@ async fn download(
             Err(error) => Err(error),
         }
     };
-    // After any other error, the next attempt continues with the parts.
-    if lens.len() > 1 && matches!(result, Ok(false) | Err(JobError::Failed(_))) {
+    let is_abandoned = match &result {
+        Ok(is_attached) => !is_attached,
+        Err(JobError::Failed(_)) => true,
+        Err(JobError::Interrupted) => false,
+        // The next attempt continues with the parts, if it can.
+        Err(_) => !resumes,
+    };
+    if lens.len() > 1 && is_abandoned {
         // Refused if the attachment took effect after all.
         let _outcome = version.write(None, KeyOp::AbortUpload { upload }).await?;
     }
@@ -160,11 +167,14 @@ fn is_inline(record: &ObjectRecord) -> bool {
     record.stored_len() <= PathSettings::default().inline_limit
 }
 
-/// The id of the staging upload. It is the same in each attempt of a job, unless the data has only
-/// a checksum of its whole, which a resumed read could not compare.
+fn is_adopted(record: &ObjectRecord) -> bool {
+    record.residency().in_state(CopyState::Source).count() > 0
+}
+
+/// The id of the staging upload. It is the same in each attempt of a job, unless the data comes
+/// from an adopted bucket: only the end of a whole read shows that its first parts were right.
 fn upload_id(version: &Version<'_>, record: &ObjectRecord, redundancy: Redundancy) -> UploadId {
-    let is_adopted = record.residency().in_state(CopyState::Source).count() > 0;
-    if is_adopted && !record.etag.contains('-') {
+    if is_adopted(record) {
         return UploadId::new(version.task.store().env.random.next_u128());
     }
     let (class, is_full) = (
@@ -186,8 +196,7 @@ fn redundancy(
     record: &ObjectRecord,
     kind: Option<VolumeKind>,
 ) -> Result<Redundancy, JobError> {
-    let is_adopted = record.residency().in_state(CopyState::Source).count() > 0;
-    if is_inline(record) || !(is_adopted || version.leaves_tier) {
+    if is_inline(record) || !(is_adopted(record) || version.leaves_tier) {
         return Ok(Redundancy::Ordinary(kind));
     }
     let to = kind.unwrap_or(version.task.catalog()?.default_class().kind());

@@ -11,6 +11,7 @@ mod nas;
 mod outages;
 mod pack_costs;
 mod packs;
+mod proofs;
 mod recover;
 mod safeguards;
 mod transfers;

@@ -17,6 +17,7 @@ pub(super) fn apply(remote: &mut Remote, new: &RemoteOptions) -> Result<(), Remo
         proxy: new.proxy.clone(),
         virtual_hosted: new.virtual_hosted,
         bandwidth: new.bandwidth,
+        read_back: new.read_back.filter(|_| remote.kind == RemoteKind::Bucket),
         ..RemoteOptions::default()
     };
     if general != *new && !remote.is_cloud() {
@@ -75,7 +76,7 @@ pub(super) fn describe(remote: &Remote) -> RemoteOptions {
         minimum_days: is_cloud.then(|| options.billed_days(&remote.endpoint.location)),
         restore_speed: is_cloud.then_some(options.restore_speed),
         restore_days: is_cloud.then(|| options.restored_days()),
-        read_back: is_cloud.then_some(options.read_back),
+        read_back: (is_cloud || options.read_back).then_some(options.read_back),
         // Released commands refuse an unknown member here.
         show_offline: None,
         prices: remote.prices.iter().filter_map(price).collect(),

@@ -8,6 +8,7 @@ use enfilade_core::api::residency::RemoteId;
 use enfilade_core::api::work::{RemoteUsage, WorkStatus};
 use enfilade_gateway::jobs;
 use enfilade_gateway::remotes::{self, Remote, RemoteKind};
+use enfilade_gateway::tiering::rules::scrub_warning;
 use enfilade_host::plural::counted;
 use enfilade_remote::RemoteError;
 use futures::{StreamExt as _, stream};
@@ -167,6 +168,9 @@ pub(crate) async fn findings(
             usage,
             is_foreign,
         ));
+        let subject = format!("tier {}", remote.name);
+        let scrub = scrub_warning(&facts.view, documents, remote);
+        found.extend(scrub.map(|problem| codes::TIER_SCRUB_FAULTS.of(subject, problem)));
     }
     found
 }

@@ -54,7 +54,8 @@ pub struct RemoteOptions {
     pub restore_speed: Option<RestoreSpeed>,
     /// The days for which the provider keeps a restored copy online.
     pub restore_days: Option<u32>,
-    /// Whether uploads are read back even if the provider checks their checksums.
+    /// Whether uploads are read back even if the provider checks their checksums. For a bucket,
+    /// whether imports read its objects twice instead of trusting their ETags.
     pub read_back: Option<bool>,
     /// Whether S3 clients see `GLACIER` or `DEEP_ARCHIVE` instead of the name of an archive tier.
     /// It requires level 4, and is the default of a new archive tier there.

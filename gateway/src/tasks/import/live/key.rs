@@ -35,12 +35,42 @@ pub(super) struct Report {
 /// A version that the key will have, with its present record and the one to import.
 type Wanted<'a> = (&'a Entry, Option<&'a ObjectRecord>, Option<ObjectRecord>);
 
+/// Something that a version cannot keep.
+struct Loss {
+    /// Its id at the source.
+    version: Option<String>,
+    what: String,
+}
+
+impl Loss {
+    fn all_of(entry: &Entry, losses: Vec<String>) -> impl Iterator<Item = Self> {
+        losses.into_iter().map(|what| Self {
+            version: entry.version.clone(),
+            what,
+        })
+    }
+
+    /// Names the key and the version that `cause` applies to, and returns that cause.
+    fn name(&self, pass: &Pass<'_>, progress: &mut Progress, key: &str, cause: String) -> String {
+        let version = self.version.as_ref().map(|id| format!(" (version {id})"));
+        name_loss(
+            pass,
+            progress,
+            key,
+            &(cause.clone() + &version.unwrap_or_default()),
+        );
+        cause
+    }
+}
+
 /// Why a key is left as it is.
 enum Stop {
     /// It has changed since it was listed.
     Changed,
     /// Its current version is unreadable, and the operator accepts that.
     LeftOut,
+    /// The operator does not accept this.
+    Loss(Loss),
     Error(JobError),
 }
 
@@ -78,6 +108,10 @@ pub(super) async fn follow(pass: &Pass<'_>, found: &Difference) -> Result<Report
             progress.skip(1, "changed during the pass, so left for the next");
         }
         Err(Stop::LeftOut) => progress.skip(progress.scanned - progress.skipped, LEFT_OUT),
+        Err(Stop::Loss(loss)) => {
+            let reason = loss.name(pass, progress, name, format!("it would lose {}", loss.what));
+            progress.fail(&reason);
+        }
         Err(Stop::Error(JobError::Failed(cause))) => {
             let reason = name_loss(pass, progress, name, &cause);
             progress.fail(&reason);
@@ -157,7 +191,7 @@ impl<'a> Key<'a> {
     }
 
     /// The source's versions without the unreadable ones, from the oldest.
-    async fn wanted(&mut self, losses: &mut Vec<String>) -> Result<Vec<Wanted<'a>>, Stop> {
+    async fn wanted(&mut self, losses: &mut Vec<Loss>) -> Result<Vec<Wanted<'a>>, Stop> {
         let (found, now_ms) = (self.found, self.pass.now_ms);
         let is_fixed = |it: &Option<_>| it.as_ref().is_some_and(|it| is_retained(it, now_ms));
         let fixed = found.versions.iter().rposition(|(_, it)| is_fixed(it));
@@ -202,26 +236,28 @@ impl<'a> Key<'a> {
         Ok(())
     }
 
-    fn accept(&mut self, losses: Vec<String>) -> Result<(), Stop> {
+    fn accept(&mut self, losses: Vec<Loss>) -> Result<(), Stop> {
         for loss in losses {
             if !self.pass.options.accept_loss {
-                return Err(failed(format!("it would lose {loss}")));
+                return Err(Stop::Loss(loss));
             }
             let progress = &mut self.report.progress;
-            let reason = name_loss(self.pass, progress, &self.found.key, &loss);
+            let reason = loss.name(self.pass, progress, &self.found.key, loss.what.clone());
             progress.skip(1, reason);
         }
         Ok(())
     }
 
-    async fn examine(&self, entry: &Entry, losses: &mut Vec<String>) -> Result<ObjectRecord, Stop> {
+    async fn examine(&self, entry: &Entry, losses: &mut Vec<Loss>) -> Result<ObjectRecord, Stop> {
         let Pass { task, source, .. } = self.pass;
         task.pace(0).await;
         let class = match &self.pass.bucket {
             Some(bucket) => class::of_bucket(task.store(), bucket).class,
             None => StoredClass::standard(),
         };
-        let record = source.record(task, entry, class, losses).await?;
+        let mut own = Vec::new();
+        let record = source.record(task, entry, class, &mut own).await?;
+        losses.extend(Loss::all_of(entry, own));
         let record = record.ok_or(Stop::Changed)?;
         let (mut extensions, residency) = (record.extensions().clone(), record.residency().clone());
         extensions.set(Extension::Imported(id_of(entry).to_owned()));
@@ -368,7 +404,8 @@ impl<'a> Key<'a> {
             changes.push(Amendment::Tags(theirs.tags));
         }
         // A lock that the credentials cannot see looks like none.
-        if losses.is_empty() && theirs.lock.legal_hold != ours.lock.legal_hold {
+        let is_hold_known = losses.is_empty() || theirs.lock.legal_hold;
+        if is_hold_known && theirs.lock.legal_hold != ours.lock.legal_hold {
             changes.push(Amendment::LegalHold(theirs.lock.legal_hold));
         }
         if losses.is_empty() && theirs.lock.retain_until != ours.lock.retain_until {
@@ -377,7 +414,7 @@ impl<'a> Key<'a> {
                 bypass_governance: true,
             });
         }
-        self.accept(losses)?;
+        self.accept(Loss::all_of(entry, losses).collect())?;
         self.report.amended += u64::from(!changes.is_empty());
         for change in changes {
             self.report.differed = true;

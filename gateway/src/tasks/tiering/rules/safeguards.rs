@@ -21,6 +21,9 @@ const ALLOWANCE: &str = "tier-allowance";
 pub(super) const EXPIRY: &str = "tier-expiry";
 pub(super) const MIGRATED_LOCKS: &str = "migrated-locks";
 
+/// That of the document that holds its scrub period. It requires level 5.
+pub(super) const SCRUB: &str = "tier-scrub";
+
 /// The risks that an administrator has accepted for the data on a tier.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -136,7 +139,7 @@ pub fn warnings(documents: &Documents) -> Vec<String> {
 
 /// The edits that delete the documents of a tier that is removed.
 pub fn forget_tier(tier: RemoteId) -> Vec<DocumentEdit> {
-    let kinds = [ALLOWANCE, EXPIRY, MIGRATED_LOCKS];
+    let kinds = [ALLOWANCE, EXPIRY, MIGRATED_LOCKS, SCRUB];
     Vec::from(kinds.map(|kind| DocumentEdit::delete(key(kind, tier))))
 }
 
@@ -173,7 +176,7 @@ fn key(kind: &str, tier: RemoteId) -> DocumentKey {
     DocumentKey::cluster(kind, &tier.to_string())
 }
 
-fn edit(kind: &str, tier: RemoteId, value: Option<&impl Serialize>) -> DocumentEdit {
+pub(super) fn edit(kind: &str, tier: RemoteId, value: Option<&impl Serialize>) -> DocumentEdit {
     match value {
         Some(value) => {
             let body = serde_json::to_vec(value).expect("it has only strings, numbers and flags");

@@ -1,5 +1,5 @@
 //! The standing job that keeps the findings of the safeguards current, so that `status` only reads
-//! documents.
+//! documents. It also submits the scrubs of tiers, and the repairs from them.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,12 +10,13 @@ use enfilade_core::api::work::ScannedVersion;
 use enfilade_remote::{Expiry, RemoteError, TierStore};
 use futures::TryStreamExt as _;
 
-use super::buckets;
 use super::safeguards::{self, Allowance, EXPIRY, MIGRATED_LOCKS, MigratedLocks, is_locked};
 use super::survey::for_each_version;
+use super::{buckets, scrub};
 use crate::jobs::{Handler, JobError, TaskContext};
 use crate::store::Store;
 use crate::store::remotes::{self, RemoteKind};
+use crate::tasks::tiering::repair;
 
 /// A pause lasts this many times as long as the count before it, which bounds the cost of scans.
 const PAUSE_FACTOR: u32 = 9;
@@ -30,8 +31,8 @@ pub(super) struct Watch;
 
 impl Handler for Watch {
     async fn run(&self, task: &TaskContext) -> Result<(), JobError> {
-        let (store, clock) = (task.store(), &task.store().env.clock);
-        check_expiries(store).await;
+        let clock = &task.store().env.clock;
+        check_tiers(task).await;
         let locks = async {
             let began = clock.now();
             count_locks(task).await?;
@@ -43,7 +44,7 @@ impl Handler for Watch {
         loop {
             let expiries = async {
                 clock.sleep(EXPIRY_PERIOD).await;
-                check_expiries(store).await;
+                check_tiers(task).await;
             };
             tokio::select! {
                 result = &mut locks => return result,
@@ -98,14 +99,21 @@ async fn count_locks(task: &TaskContext) -> Result<(), JobError> {
 }
 
 /// Records the announcements that this gateway has received, and withdraws outdated ones. A tier
-/// that is down keeps its finding.
-async fn check_expiries(store: &Store) {
+/// that is down keeps its finding. Submits the scrubs and the repair that are due.
+async fn check_tiers(task: &TaskContext) {
+    let store = task.store();
     let check = |tier: RemoteId| async move {
+        if let Err(error) = scrub::submit_if_due(store, tier).await {
+            tracing::debug!(%tier, %error, "failed to submit the scrub of a tier");
+        }
         if let Err(error) = check_expiry(store, tier).await {
             tracing::debug!(%tier, %error, "failed to check whether a tier expires its objects");
         }
     };
     futures::future::join_all(tiers(store).into_iter().map(check)).await;
+    if let Err(error) = repair::submit_if_due(task).await {
+        tracing::debug!(%error, "failed to look for local data that a tier can repair");
+    }
 }
 
 async fn check_expiry(store: &Store, tier: RemoteId) -> Result<(), JobError> {

@@ -13,7 +13,7 @@ use super::{Upload, Written, write_failed};
 use crate::jobs::JobError;
 use crate::store::tier::format::{self, crc64};
 use crate::store::tier::pack::{self, Part};
-use crate::store::tier::read::read_stored;
+use crate::store::tier::read::read_patiently;
 use crate::tasks::tiering::manifest;
 
 /// The time for which a pack is sent again. Its members hold their memory meanwhile, and after a
@@ -34,7 +34,8 @@ impl Upload<'_> {
         // The member, and its copy in the pack.
         let _memory = task.reserve(self.tier, 2 * size).await;
         // Read before the seat is taken, so that a slow source delays no other member.
-        let source = read_stored(task.store(), at, found, 0..self.len).await?;
+        let source = read_patiently(task.store(), at, found, 0..self.len, Some(Duration::ZERO));
+        let source = source.await?;
         let bytes = source.map_ok(|piece| piece.to_vec()).try_concat().await?;
         let seat = task.seat(format!("{}/{}", self.tier, named(0, Some(0))), size);
         let name = named(seat.batch(), Some(seat.number));
