@@ -175,6 +175,7 @@ const fn command_name(command: &PartitionCommand) -> &'static str {
         PartitionCommand::Tick { .. } => "tick",
         PartitionCommand::Task { .. } => "level-2",
         PartitionCommand::Journal(_) | PartitionCommand::SkipStamps(_) => "level-3",
+        PartitionCommand::ShortenResults => "level-5",
     }
 }
 

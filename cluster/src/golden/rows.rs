@@ -335,3 +335,45 @@ fn rows_of_the_root_group_are_kept_as_they_were() {
     rows.commit(writes);
     dump(&rows).compare("root-rows.txt");
 }
+
+#[test]
+fn short_results_are_kept_as_they_were() {
+    let mut rows = MemoryRows::default();
+    let mut txn = Txn::new(&rows);
+    let whole = Partition {
+        id: GROUP,
+        epoch: Epoch::FIRST,
+        start: RowPrefix::default(),
+        end: None,
+        replicas: Vec::new(),
+        change: IntentId::new(0),
+    };
+    partition::create(&mut txn, &whole).unwrap();
+    let write = |id| PartitionCommand::Key {
+        bucket: BUCKET,
+        revision: 1,
+        key: "a".to_owned(),
+        op: put(blob(id, 0)),
+    };
+    let shorten = PartitionCommand::ShortenResults;
+    assert_eq!(shorten.since(), crate::api::level::Level::FIFTH);
+    for (request, command) in (1..).zip([write(1), shorten.clone(), write(2)]) {
+        let envelope = PartitionEnvelope {
+            request: RequestId::new(request),
+            deadline: GroupTime(1000),
+            epoch: Epoch::FIRST,
+            command,
+        };
+        let outcome = partition::apply(&mut txn, GROUP, &envelope).unwrap();
+        assert!(outcome.is_ok(), "{envelope:?}: {outcome:?}");
+    }
+    let writes = txn.into_writes();
+    rows.commit(writes);
+    let mut lines = dump(&rows);
+    // The two new kinds, and the expiry entries.
+    let kinds = ["side:0000000709", "side:0000000720", "side:0000000721"];
+    let is_pinned = |line: &&str| kinds.iter().any(|kind| line.starts_with(kind));
+    lines.0 = lines.0.split_inclusive('\n').filter(is_pinned).collect();
+    lines.add("shorten-results", &shorten);
+    lines.compare("level5-results.txt");
+}

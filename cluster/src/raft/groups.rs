@@ -500,6 +500,9 @@ impl Group {
     /// When this replica is not the leader or cannot reach a quorum.
     pub async fn linearize(&self) -> Result<()> {
         self.check_not_set_back()?;
+        if self.serves_reads_while_stopped() {
+            return Ok(());
+        }
         let trusted = LinearizerOption::new(Some(self.trusted_lease), false);
         let at_once = trusted.with_wait_timeout(Duration::ZERO);
         let linearizer = match self.raft.get_read_linearizer(at_once).await {
@@ -554,8 +557,12 @@ impl Group {
     }
 
     /// Whether this replica is the leader and a quorum has recently confirmed it. A leader that was
-    /// removed from its group without being told keeps believing that it leads.
+    /// removed from its group without being told keeps believing that it leads. The only
+    /// voter also counts while it has stopped and serves reads.
     pub(crate) fn is_followed(&self) -> bool {
+        if self.serves_reads_while_stopped() {
+            return true;
+        }
         self.leads()
             && self.with_metrics(|state| {
                 let mut voters = state.membership_config.membership().voter_ids();

@@ -3,6 +3,7 @@
 
 mod allowances;
 mod pacing;
+mod results;
 
 use std::io;
 use std::sync::Arc;

@@ -225,6 +225,7 @@ impl MetadataService {
                 if let Some(refusal) = self.refuse_level(&envelope.command)? {
                     return Ok(Answer::Root(Err(refusal)));
                 }
+                self.check_root_room(&envelope.command)?;
                 self.propose_root(envelope).await.map(Answer::Root)
             }
             Call::Watch(query) => self.watch(query).await.map(Answer::News),
@@ -495,7 +496,8 @@ const fn is_of_leaders(command: &PartitionCommand) -> bool {
         | PartitionCommand::Replicas { .. }
         | PartitionCommand::Divide { .. }
         | PartitionCommand::CopyForChild { .. }
-        | PartitionCommand::Split { .. } => true,
+        | PartitionCommand::Split { .. }
+        | PartitionCommand::ShortenResults => true,
         PartitionCommand::Key { .. }
         | PartitionCommand::Bucket { .. }
         | PartitionCommand::Task { .. }

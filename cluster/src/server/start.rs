@@ -303,6 +303,7 @@ impl MetadataService {
         self.supervise("meta_reachability", Self::watch_reachability);
         self.supervise("meta_heartbeat", Self::tell_roles);
         self.supervise("meta_clocks", Self::compare_clocks);
+        self.supervise("meta_short_results", Self::shorten_results);
         self.supervise("meta_pending_report", Self::report_pending);
         if let Some((database, device)) = rocks {
             self.supervise("meta_other_devices", Self::follow_devices);

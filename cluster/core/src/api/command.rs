@@ -128,6 +128,9 @@ pub enum PartitionCommand {
     /// Leaves this many stamps unused, so that a copied cluster issues none that its original does
     /// (PROTOCOLS 4). A repetition only skips more.
     SkipStamps(u64),
+    /// From now on, stores the results of single-key commands without the key, so that a delete
+    /// frees more than it takes (PROTOCOLS 8); proposed by the leader. Needs level 5.
+    ShortenResults,
 }
 
 impl PartitionCommand {
@@ -141,6 +144,7 @@ impl PartitionCommand {
             } => Level::THIRD,
             Self::Task { .. } => Level::SECOND,
             Self::Journal(_) | Self::SkipStamps(_) => Level::THIRD,
+            Self::ShortenResults => Level::FIFTH,
             _ => Level::FIRST,
         }
     }

@@ -518,8 +518,10 @@ impl<'r> Check<'r> {
     fn expiry(&mut self) -> Result<(), RowsError> {
         let mut left: BTreeSet<Vec<u8>> = BTreeSet::new();
         let mut until = |key: &[u8], until: GroupTime| left.insert(self.side.expiry(until, key));
-        for (key, result) in self.side::<StoredResult>(Kind::Result)? {
-            until(&key, result.until);
+        for kind in [Kind::Result, Kind::ShortResult] {
+            for (key, result) in self.side::<StoredResult>(kind)? {
+                until(&key, result.until);
+            }
         }
         for (key, completed) in self.side::<CompletedUpload>(Kind::Completed)? {
             until(&key, completed.until);

@@ -6,6 +6,7 @@
 //! kind. Side rows of an object key have `row` next (or in their value, where noted), so that a
 //! split can divide them.
 
+use enfilade_digest::crc::{CrcAlgorithm, checksum};
 use enfilade_placement::{BlobId, BucketId, PartitionId, RequestId, Stamp, UploadId, VolumeId};
 
 use crate::api::command::GroupTime;
@@ -99,8 +100,8 @@ pub(super) enum Kind {
     Condemned = 7,
     /// `row, upload (16)`: the result of a completed upload.
     Completed = 8,
-    /// `until (8)`, then the key, without the group, of a `Result`, `Condemned`, `Completed` or
-    /// `Remains` row that expires when partition time has passed `until`. No value.
+    /// `until (8)`, then the key, without the group, of a side row that expires when partition time
+    /// has passed `until`. No value.
     Expiry = 9,
     /// `volume (8), sequence (8)`: a dead blob; `row` is in the value.
     Garbage = 10,
@@ -132,6 +133,12 @@ pub(super) enum Kind {
     /// `row, stamp (8)`: the entry of the move journal that a version got after a restore. It
     /// expires, and stays with the parent in a split.
     Replayed = 31,
+    /// Singleton: single-key commands store a `ShortResult`, and the last `Result` of one expires
+    /// by this time. Level 5, like the following kind.
+    Shortened = 32,
+    /// `request (16), CRC-32C of row (4)`: the result of a single-key request. A split gives the
+    /// child a copy of each.
+    ShortResult = 33,
 }
 
 /// The keys of a group's side rows.
@@ -189,6 +196,12 @@ impl Side {
     /// The result of a request.
     pub(super) fn result(self, row: &RowPrefix, request: RequestId) -> Vec<u8> {
         self.key(Kind::Result, &[row.as_bytes(), &request.to_bytes()])
+    }
+
+    /// The result of a single-key request, in a size that does not depend on the key.
+    pub(super) fn short_result(self, row: &RowPrefix, request: RequestId) -> Vec<u8> {
+        let sum = checksum(CrcAlgorithm::Crc32Iscsi, row.as_bytes()).to_be_bytes();
+        self.key(Kind::ShortResult, &[&request.to_bytes(), &sum[4..]])
     }
 
     /// A condemned blob.

@@ -57,9 +57,8 @@ const READS_MAX_MS: u64 = 24 * 60 * 60 * 1000;
 /// either. [`Refusal::StaleRoute`] and [`Refusal::Expired`] are not stored as results; the former
 /// may be retried with the same request id.
 ///
-/// Ticks, garbage acks, journal commands, stamp skips, membership changes and split steps ignore
-/// deadline and epoch and are not deduplicated: a leader proposes each tick once, and the others
-/// are safe to repeat.
+/// Commands other than those of keys, buckets and tasks ignore deadline and epoch and are not
+/// deduplicated: a leader proposes each tick once, and the others are safe to repeat.
 ///
 /// [`Refusal::StaleRoute`]: crate::api::command::Refusal::StaleRoute
 /// [`Refusal::Expired`]: crate::api::command::Refusal::Expired
@@ -119,6 +118,9 @@ pub fn apply(
         }
         PartitionCommand::Journal(op) => journal::apply(txn, side, op),
         PartitionCommand::SkipStamps(count) => apply::skip_stamps::apply(txn, side, *count),
+        PartitionCommand::ShortenResults => {
+            validate::shorten_results(txn, side).map(|()| Ok(KeyReply::Done))
+        }
         PartitionCommand::AckGarbage(acks) => {
             apply::ack_garbage::apply(txn, side, acks)?;
             Ok(Ok(KeyReply::Done))
@@ -157,7 +159,7 @@ pub const fn is_shared_side_row(key: &[u8]) -> bool {
 /// Whether a write is to a stored request result or an expiry entry.
 #[doc(hidden)]
 pub fn is_kept_for_a_while(write: &RowWrite) -> bool {
-    let kinds = [Kind::Result, Kind::Expiry].map(|kind| kind as u8);
+    let kinds = [Kind::Result, Kind::ShortResult, Kind::Expiry].map(|kind| kind as u8);
     write.table == Table::Side && write.key.get(4).is_some_and(|kind| kinds.contains(kind))
 }
 

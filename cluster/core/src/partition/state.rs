@@ -168,16 +168,20 @@ pub(super) struct Division {
 
 impl Division {
     /// The kinds of side rows that move with their object keys, in order. All of them expire.
-    pub(super) const KINDS: [Kind; 4] = [
+    pub(super) const KINDS: [Kind; 5] = [
         Kind::Result,
         Kind::Condemned,
         Kind::Completed,
         Kind::Remains,
+        Kind::ShortResult,
     ];
 
     /// Whether the child gets a side row.
     fn takes(&self, key: &[u8]) -> bool {
         let kind = key.get(4).copied();
+        if kind == Some(Kind::ShortResult as u8) {
+            return true;
+        }
         let of_key = Self::KINDS.iter().any(|one| kind == Some(*one as u8));
         of_key && key.get(5..).is_some_and(|rest| rest >= self.at.as_bytes())
     }
@@ -210,6 +214,11 @@ pub(super) fn range(rows: &dyn Rows, side: Side) -> Result<Option<Range>, RowsEr
 pub(super) fn clock(rows: &dyn Rows, side: Side) -> Result<Clock, RowsError> {
     let clock = typed::load(rows, Table::Side, &side.single(Kind::Clock))?;
     Ok(clock.unwrap_or_default())
+}
+
+/// If results are short, the time until which some from before may remain.
+pub(super) fn shortened(rows: &dyn Rows, side: Side) -> Result<Option<GroupTime>, RowsError> {
+    typed::load(rows, Table::Side, &side.single(Kind::Shortened))
 }
 
 /// A counter's last allocated value; 0 if none.

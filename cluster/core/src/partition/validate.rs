@@ -6,9 +6,9 @@ use crate::api::command::{
     GroupTime, KeyOp, Outcome, PartitionCommand, PartitionEnvelope, Refusal,
 };
 use crate::api::key::RowPrefix;
-use crate::partition::keys::Side;
+use crate::partition::keys::{Kind, Side};
 use crate::partition::state::{self, Range, Settings, StoredResult};
-use crate::rows::{RowsError, Table, Txn};
+use crate::rows::{Rows as _, RowsError, Table, Txn};
 use crate::typed;
 
 /// How long the result of a request is kept (PROTOCOLS 2), in milliseconds of partition time.
@@ -48,11 +48,13 @@ impl<'e> Validator<'e> {
         if !range.is_some_and(|range| covers(&range, &self.row)) {
             return Ok(Err(Refusal::StaleRoute(epoch)));
         }
-        let key = self.side.result(&self.row, self.envelope.request);
-        if let Some(first) = typed::load::<StoredResult>(txn, Table::Side, &key)? {
-            return Ok(first.outcome);
-        }
         let now = state::clock(txn, self.side)?.now;
+        let (key, former_key) = self.result_keys(txn, now)?;
+        for key in std::iter::once(&key).chain(&former_key) {
+            if let Some(first) = typed::load::<StoredResult>(txn, Table::Side, key)? {
+                return Ok(first.outcome);
+            }
+        }
         if now > self.envelope.deadline {
             return Ok(Err(Refusal::Expired));
         }
@@ -78,6 +80,35 @@ impl<'e> Validator<'e> {
         state::store_until(txn, self.side, key, until, &stored)?;
         Ok(outcome)
     }
+
+    /// The key of the request's result, and the one that an earlier attempt may have used instead.
+    fn result_keys(
+        &self,
+        txn: &Txn<'_>,
+        now: GroupTime,
+    ) -> Result<(Vec<u8>, Option<Vec<u8>>), RowsError> {
+        let long = || self.side.result(&self.row, self.envelope.request);
+        if matches!(self.envelope.command, PartitionCommand::Key { .. })
+            && let Some(long_until) = state::shortened(txn, self.side)?
+        {
+            let short = self.side.short_result(&self.row, self.envelope.request);
+            return Ok((short, (now <= long_until).then(long)));
+        }
+        Ok((long(), None))
+    }
+}
+
+/// Makes single-key commands store short results. A repetition changes nothing.
+pub(super) fn shorten_results(txn: &mut Txn<'_>, side: Side) -> Result<(), RowsError> {
+    if state::shortened(txn, side)?.is_some() {
+        return Ok(());
+    }
+    let (first, _) = side.all(Kind::Expiry);
+    let last = txn.last(Table::Side, &first, &side.expiry(GroupTime(u64::MAX), &[]))?;
+    let last = last.and_then(|(entry, _)| side.expiry_target(&entry));
+    let long_until = last.map(|(until, _)| until).unwrap_or_default();
+    typed::store(txn, Table::Side, side.single(Kind::Shortened), &long_until);
+    Ok(())
 }
 
 /// Checks a single-key command against its bucket's settings (PROTOCOLS 6). Condemning is exempt:

@@ -16,7 +16,7 @@ impl Group {
     /// [`Group::linearize`] decides.
     pub(crate) fn is_current(&self) -> bool {
         let Some(vote) = self.leased_vote() else {
-            return self.serves_reads_while_stopped() && self.check_not_set_back().is_ok();
+            return false;
         };
         let stored = self.log.vote();
         stored.is_some_and(|stored| stored.leader_id == vote.leader_id)

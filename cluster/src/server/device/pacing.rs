@@ -5,16 +5,17 @@
 
 use std::sync::atomic::Ordering;
 
-use enfilade_placement::{BucketId, EnclosureId};
+use enfilade_placement::{BucketId, EnclosureId, PartitionId};
 
 use super::allowances::Effect;
 use crate::api::command::{KeyOp, PartitionCommand, Position, Versioning};
+use crate::api::document::{DocumentEdit, Scope};
 use crate::api::encoding::encoded_len;
 use crate::api::error::MetadataError;
 use crate::api::extension::Amendment;
 use crate::api::key::ObjectKey;
 use crate::api::roles::holders;
-use crate::api::root::RootView;
+use crate::api::root::{RootCommand, RootView};
 use crate::api::{MetadataClient, Result};
 use crate::client::in_process;
 use crate::partition;
@@ -96,6 +97,24 @@ impl MetadataService {
             return Ok(());
         };
         self.take_room(&group, effect(op, versioning(&group, *bucket)?), bytes)
+    }
+
+    /// The same for the commands with which S3 clients add to root's state.
+    ///
+    /// # Errors
+    /// When it is refused, or has to wait.
+    pub(in crate::server) fn check_root_room(&self, command: &RootCommand) -> Result<()> {
+        let adds = |edit: &DocumentEdit| edit.key.scope != Scope::Cluster && edit.body.is_some();
+        match command {
+            RootCommand::CreateBucket { .. } | RootCommand::CreateBucketWith { .. } => {}
+            RootCommand::EditDocuments { edits, .. } if edits.iter().any(adds) => {}
+            _ => return Ok(()),
+        }
+        let bytes = cost(encoded_len(command), 0);
+        match self.take_if_ample(bytes) {
+            true => Ok(()),
+            false => self.take_room(&*self.group(PartitionId::ROOT)?, Effect::Changes, bytes),
+        }
     }
 
     fn take_if_ample(&self, bytes: u64) -> bool {

@@ -65,14 +65,18 @@ pub(in crate::partition) fn copy(
     for kind in Division::KINDS {
         for (key, value) in rows_after(txn, side, kind, &division, left)? {
             let until = match kind {
-                Kind::Result => typed::decode::<StoredResult>(Table::Side, &key, &value)?.until,
+                Kind::Result | Kind::ShortResult => {
+                    typed::decode::<StoredResult>(Table::Side, &key, &value)?.until
+                }
                 Kind::Completed => {
                     typed::decode::<CompletedUpload>(Table::Side, &key, &value)?.until
                 }
                 Kind::Remains => typed::decode::<RetainedVersion>(Table::Side, &key, &value)?.until,
                 _ => typed::decode::<CondemnedBlob>(Table::Side, &key, &value)?.until,
             };
-            if !(Bug::SplitForgetsResults.is_on() && matches!(kind, Kind::Result)) {
+            if !(Bug::SplitForgetsResults.is_on()
+                && matches!(kind, Kind::Result | Kind::ShortResult))
+            {
                 child_copy(txn, division.child, until, &key, value);
             }
             division.copied = key;
@@ -92,7 +96,10 @@ fn rows_after(
     division: &Division,
     limit: usize,
 ) -> Result<Vec<Row>, RowsError> {
-    let (from, to) = side.of_kind_from(kind, &division.at);
+    let (from, to) = match kind {
+        Kind::ShortResult => side.all(kind),
+        _ => side.of_kind_from(kind, &division.at),
+    };
     let from = match division.copied.as_slice() {
         [] => from,
         copied => from.max([copied, &[0]].concat()),
@@ -159,6 +166,9 @@ pub(in crate::partition) fn split(
     typed::store(txn, Table::Side, child.single(Kind::Stamp), &stamp);
     typed::store(txn, Table::Side, child.single(Kind::Sequence), &0u64);
     typed::store(txn, Table::Side, side.single(Kind::Range), &kept);
+    if let Some(until) = state::shortened(txn, side)? {
+        typed::store(txn, Table::Side, child.single(Kind::Shortened), &until);
+    }
     tasks::divide(txn, side, child)?;
     outbox::divide(txn, side, child)?;
     journal::divide(txn, side, child)?;

@@ -95,6 +95,14 @@ pub fn info(rows: &dyn Rows, group: PartitionId) -> Result<Option<PartitionInfo>
     }))
 }
 
+/// Whether a partition has applied [`crate::api::command::PartitionCommand::ShortenResults`].
+///
+/// # Errors
+/// When rows cannot be read or decoded.
+pub fn has_short_results(rows: &dyn Rows, group: PartitionId) -> Result<bool, RowsError> {
+    Ok(state::shortened(rows, Side::new(group))?.is_some())
+}
+
 /// The versioning mode by which a partition applies the commands of a bucket.
 ///
 /// # Errors

@@ -205,3 +205,47 @@ fn settings_reach_every_partition_that_covers_the_bucket_and_no_other() {
         assert_eq!(outcome.is_ok(), covers, "{start:?} {end:?}");
     }
 }
+
+#[test]
+fn a_repeat_finds_its_result_from_before_and_after_results_became_short() {
+    let mut machine = Machine::new();
+    let mut applied = Vec::new();
+    for (blob, hours) in [(1, 3), (2, 0), (3, 3)] {
+        let command = machine.key_command("a", put(inline(blob, 5)));
+        let mut envelope = machine.envelope(command);
+        envelope.deadline.0 += hours * HOUR_MS;
+        applied.push((machine.apply(&envelope), envelope));
+        machine.command(PartitionCommand::ShortenResults).unwrap();
+    }
+    for (first, envelope) in &applied {
+        assert_eq!(machine.apply(envelope), *first);
+    }
+    machine.tick(3 * HOUR_MS);
+    for (first, envelope) in [&applied[0], &applied[2]] {
+        assert_eq!(machine.apply(envelope), *first);
+    }
+    assert_eq!(machine.apply(&applied[1].1), Err(Refusal::Expired));
+}
+
+/// PROTOCOLS 8.
+#[test]
+fn with_short_results_a_delete_frees_more_than_it_takes() {
+    let mut machine = Machine::new();
+    machine.command(PartitionCommand::ShortenResults).unwrap();
+    let bytes = |machine: &Machine| -> usize {
+        let rows = dump(&machine.rows).into_iter();
+        rows.map(|(_, key, value)| key.len() + value.len()).sum()
+    };
+    for (blob, len) in [(1, 8), (2, 100), (3, 1024)] {
+        let key = "k".repeat(len);
+        let empty = bytes(&machine);
+        machine.put(&key, inline(blob, 1));
+        let stored = bytes(&machine);
+        machine.delete(&key);
+        let left = bytes(&machine);
+        assert!(
+            left < stored && left - empty < 200,
+            "{empty} {stored} {left}"
+        );
+    }
+}

@@ -340,3 +340,31 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn the_child_knows_the_results_of_every_form_whenever_they_became_short() {
+    for shortened_at in 0..3 {
+        let mut machine = Machine::new();
+        let mut applied = Vec::new();
+        for step in 0..3 {
+            if step == shortened_at {
+                machine.command(PartitionCommand::ShortenResults).unwrap();
+            }
+            for (blob, key) in [(step * 2 + 1, "a"), (step * 2 + 2, "z")] {
+                let command = machine.key_command(key, put(inline(blob, 3)));
+                let envelope = machine.envelope(command);
+                applied.push((key, machine.apply(&envelope), envelope));
+            }
+            match step {
+                0 => divide(&mut machine, "m"),
+                1 => assert_eq!(copy(&mut machine), 1),
+                _ => split(&mut machine),
+            }
+        }
+        assert!(read::has_short_results(&machine.rows, CHILD).unwrap());
+        for (key, first, envelope) in applied {
+            let [group, _] = holder(key, "m");
+            assert_eq!(apply(&mut machine, group, &envelope), first);
+        }
+    }
+}

@@ -146,7 +146,7 @@ async fn deletes_lead_out_of_a_full_file_system_while_reads_continue() {
     }
     let mut cluster = Cluster::start(1).await;
     let _mount = Mount::new(&mut cluster, 1).await;
-    fill_and_empty(&cluster, 1, object).await;
+    fill_and_empty(&cluster, 1, |_| Bytes::new()).await;
     cluster.stop().await;
 }
 
