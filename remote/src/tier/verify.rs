@@ -227,7 +227,6 @@ impl TierStore {
                     if is_stored {
                         return Ok(());
                     }
-                    tracing::trace!(target: "guard", "a tier lacks an upload that it acknowledged");
                 }
                 // An earlier attempt may have stored the object that cannot be replaced.
                 Err(error)
