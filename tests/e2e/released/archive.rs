@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-use enfilade_core::testing::{check, eventually, until};
+use enfilade_core::testing::eventually;
 use serde::Deserialize;
 use serde_json::Value;
 use tempfile::TempDir;
@@ -79,7 +79,8 @@ impl Archive {
         let folder = tempfile::tempdir().unwrap();
         let root = folder.path().to_owned();
         let mut tar = std::process::Command::new("tar");
-        tar.arg("-xzf").arg(file).arg("-C").arg(&root);
+        // With the old dates of its files, a cluster would take its age for a jump of the clock.
+        tar.args(["--touch", "-xzf"]).arg(file).arg("-C").arg(&root);
         assert!(tar.status().unwrap().success());
         let manifest = std::fs::read(root.join("manifest.json")).unwrap();
         let manifest: Manifest = serde_json::from_slice(&manifest).unwrap();
@@ -89,7 +90,7 @@ impl Archive {
             let own = tempfile::tempdir().unwrap();
             std::fs::rename(root.join("site/data"), own.path().join("data")).unwrap();
             let cluster = Cluster::start_in(own, &[]).await;
-            await_health(&cluster).await;
+            cluster.await_health(true).await;
             site = Some(cluster);
         }
         let archive = Self {
@@ -133,7 +134,7 @@ impl Archive {
                 eventually(|| cluster.admin(&update)).await;
             }
         }
-        await_health(cluster).await;
+        cluster.await_health(true).await;
         let levels = cluster.admin(&["upgrade", "status"]).await.unwrap();
         assert_eq!(
             levels["level"], self.level,
@@ -175,17 +176,4 @@ fn reserve(address: SocketAddr) -> TcpSocket {
     let bound = socket.bind(address);
     bound.unwrap_or_else(|error| panic!("cannot reserve {address}: {error}"));
     socket
-}
-
-/// The single metadata replica of an archive may take the time since the release for a jump of the
-/// clock, which an operator then confirms.
-pub(super) async fn await_health(cluster: &Cluster) {
-    until("the cluster is healthy", async || {
-        let status = cluster.status().await;
-        if !status["wrong_clocks"].as_array().unwrap().is_empty() {
-            let _ = cluster.admin(&["cluster", "confirm-clock"]).await;
-        }
-        check(status["reasons"].clone(), |_| status["healthy"] == true)
-    })
-    .await;
 }

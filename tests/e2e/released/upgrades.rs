@@ -7,7 +7,7 @@ use aws_sdk_s3::types::{
 use enfilade_cluster::api::level::Level;
 use enfilade_core::testing::eventually;
 
-use super::archive::{Archive, Upload, await_health};
+use super::archive::{Archive, Upload};
 use super::contents::{digest, md5, verify};
 use crate::cluster::{Cluster, bytes};
 
@@ -35,7 +35,7 @@ async fn a_folder_of_version_1_is_whole_before_and_after_the_upgrade() {
 
     cluster.stop().await;
     cluster.up().await;
-    await_health(&cluster).await;
+    cluster.await_health(true).await;
     verify(&cluster, &archive).await;
     write(&cluster.client(), &archive.manifest.upload).await;
     cluster.stop().await;
@@ -65,7 +65,7 @@ async fn upgrade(level: u32) {
     assert_eq!(levels["level"], Level::NEWEST.get());
     cluster.stop().await;
     cluster.up().await;
-    await_health(&cluster).await;
+    cluster.await_health(true).await;
     verify(&cluster, &archive).await;
     write(&cluster.client(), &archive.manifest.upload).await;
     cluster.stop().await;
