@@ -26,7 +26,7 @@ pub(crate) struct WorkingSpace {
 }
 
 impl Rocks {
-    pub(super) fn working_space(&self, settings: &StorageSettings) -> WorkingSpace {
+    pub(crate) fn working_space(&self, settings: &StorageSettings) -> WorkingSpace {
         let write_buffer = settings.write_buffer as u64;
         let mut flush = SMALL_FILES;
         let mut compaction = 0;
