@@ -153,7 +153,9 @@ impl Source {
         match response.await {
             Ok(Some(has_any)) => {
                 self.unanswered.store(0, Ordering::Relaxed);
-                losses.extend(has_any.then(|| "its annotations: they are not supported".into()));
+                if has_any {
+                    losses.push("its annotations: they are not supported".to_owned());
+                }
                 return Ok(());
             }
             Err(error @ RemoteError::Unavailable(_)) => return Err(error.into()),
