@@ -23,7 +23,7 @@ impl MetadataService {
     }
 
     /// Waits until no gateway judges requests by a root state older than the present one. A later
-    /// leader only grants leases on newer states, so this holds even if leadership is lost meanwhile.
+    /// leader only grants leases on newer states, so losing leadership meanwhile does no harm.
     pub(super) async fn await_in_force(&self) -> Result<()> {
         let term = self.confirm_root_leader().await?;
         let revision = self.local_view()?.revision;
