@@ -91,6 +91,8 @@ async fn a_bare_star_is_refused_in_every_prefix_and_an_escaped_one_is_stored() {
 #[tokio::test(start_paused = true)]
 async fn a_mistake_in_an_expression_starts_neither_a_search_nor_a_job() {
     let admin = cluster(&[]).await;
+    // A process searches only once it is ready.
+    admin.ready.set(()).unwrap();
     let recall = |expression| json!({"bucket": "media", "action": "recall", "where": expression});
     let glob = "key NOT LIKE '*.mov'";
     assert_refused(&admin, "tier-moves", recall(glob), "'%.mov'").await;
