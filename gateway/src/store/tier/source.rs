@@ -305,7 +305,7 @@ mod tests {
         }
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn two_reads_agree_whatever_their_pieces_and_end_at_the_first_difference() {
         let blocks = |bytes: &'static [u8], len| {
             stream::iter(bytes.chunks(len).map(Bytes::from_static).map(Ok)).boxed()
