@@ -406,9 +406,9 @@ impl ControlLoop {
                     .volumes
                     .keep(settings, (view, &catalog), &beats, turn, underfilled),
             };
-            for command in commands {
-                service.keep(command).await;
-            }
+            // Together, so that writers do not wait for a commit per volume of a failed enclosure.
+            let proposals = commands.into_iter().map(|command| service.keep(command));
+            join_all(Vec::from_iter(proposals)).await;
             if forgets_recovery(service, view) {
                 service.keep(RootCommand::ForgetRecovery).await;
             }
