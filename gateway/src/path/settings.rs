@@ -99,7 +99,9 @@ impl PathSettings {
     /// connections without a copy. On small machines, it leaves room for [`Self::response_memory`].
     pub fn sending_memory(&self) -> u64 {
         let least = self.short_read_bytes() * SHARED_CHUNKS as u64;
-        least.max((self.read_budget / 2).saturating_sub(48 << 20))
+        let half = self.read_budget / 2;
+        let reduced = half.saturating_sub(48 << 20).max(32 << 20);
+        least.max(half.min(reduced))
     }
 
     /// The memory, in addition to the read budget, of listings and other buffered responses. The

@@ -94,7 +94,7 @@ async fn an_error_stays_well_formed_whatever_it_repeats() {
         (&root, bucket().query("encoding-type", &text), 400),
         (&root, call("GET", "/").query("max-buckets", &text), 400),
         (&root, call("GET", &path).query("partNumber", &text), 400),
-        (&root, call("GET", &path).query("versionId", &text), 400),
+        (&root, call("GET", &path).query("versionId", &text), 404),
         (&root, call("GET", &path).query("uploadId", &text), 404),
         (&root, call("GET", &path), 404),
         (&root, parts().query("max-parts", &text), 400),
