@@ -29,7 +29,9 @@ const UPLOADS: usize = 5;
 
 #[tokio::test(start_paused = true)]
 async fn local_data_stays_until_the_tier_shows_each_object_of_the_copy() {
-    for (len, object) in [(LEN, ".0"), (LEN, ".json"), (9, "/data"), (9, "/index")] {
+    // The manifest of two chunks, whose name ends differently from the bucket's description.
+    let manifest = ((16 << 20) + 1, "-2.json");
+    for (len, object) in [(LEN, ".0"), manifest, (9, "/data"), (9, "/index")] {
         for loss in [Loss::Dropped, Loss::Truncated, Loss::Altered] {
             let cloud = Cloud::start(true, None).await;
             cloud.fill(&[len]).await;
