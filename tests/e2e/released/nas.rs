@@ -28,12 +28,12 @@ impl MountPoint {
     }
 
     /// Mounts the disk of the release's file server.
-    fn of_disk(archive: &Archive) -> Self {
-        let disk = Self::create(archive.path("disk"));
+    fn of_image(archive: &Archive) -> Self {
+        let image = Self::create(archive.path("image"));
         let mut mount = std::process::Command::new("mount");
-        mount.args(["-o", "loop", &archive.path("nas.ext4"), &disk.0]);
+        mount.args(["-o", "loop", &archive.path("nas.ext4"), &image.0]);
         assert!(mount.status().unwrap().success());
-        disk
+        image
     }
 }
 
@@ -51,9 +51,9 @@ struct Volume {
 }
 
 impl Volume {
-    async fn mount(backing: &str, disk: &MountPoint) -> Self {
+    async fn mount(backing: &str, image: &MountPoint) -> Self {
         // The daemon makes it immutable, which is harmless in the image.
-        let mount = MountPoint::create(format!("{}/mount", disk.0));
+        let mount = MountPoint::create(format!("{}/mount", image.0));
         let mut command = program(&["nas", "mount", backing, &mount.0]);
         let mut daemon = command.args(POLICY).stdout(Stdio::piped()).spawn().unwrap();
         let mut lines = BufReader::new(daemon.stdout.take().unwrap()).lines();
@@ -115,8 +115,8 @@ async fn a_nas_volume_of_version_4_mounts_with_all_its_files_and_their_states() 
         return;
     }
     let (archive, mut cluster) = Archive::start(4).await;
-    let disk = MountPoint::of_disk(&archive);
-    let backing = archive.path("disk/volume");
+    let image = MountPoint::of_image(&archive);
+    let backing = archive.path("image/volume");
     let attached = cluster.admin(&["nas", "list", "nas"]).await.unwrap();
     // The cluster has new addresses. Everything else about the volume must stay.
     let init = ["nas", "init", "nas", "--backing", &backing];
@@ -125,7 +125,7 @@ async fn a_nas_volume_of_version_4_mounts_with_all_its_files_and_their_states() 
         assert_eq!(renewed[field], attached[0][field], "{field}");
     }
 
-    let volume = Volume::mount(&backing, &disk).await;
+    let volume = Volume::mount(&backing, &image).await;
     for (name, state) in [
         ("é folder/stub", "migrated"),
         ("line\nbreak", "migrated"),
@@ -150,7 +150,7 @@ async fn a_nas_volume_of_version_4_mounts_with_all_its_files_and_their_states() 
     volume.run(&["recall"], "").await;
     volume.verify(files, &[]);
     volume.stop().await;
-    drop(disk);
+    drop(image);
     cluster.stop().await;
 }
 
@@ -167,15 +167,15 @@ async fn the_bucket_of_a_nas_volume_of_version_4_alone_restores_its_files() {
     let refusal = refused(delete.version_id(&stub.id).send().await);
     assert_eq!(refusal.0, 403, "the bucket is still attached");
 
-    let disk = MountPoint::of_disk(&archive);
-    let backing = archive.path("disk/restored");
+    let image = MountPoint::of_image(&archive);
+    let backing = archive.path("image/restored");
     let restore = ["nas", "restore", "nas", "--backing", &backing, "--force"];
     cluster.admin(&restore).await.unwrap();
-    let volume = Volume::mount(&backing, &disk).await;
+    let volume = Volume::mount(&backing, &image).await;
     eventually(|| async { volume.path("dismissed").exists() }).await;
     volume.verify(&archive.manifest.nas.catalogued, &["dismissed"]);
     volume.run(&["check", "--deep"], "").await;
     volume.stop().await;
-    drop(disk);
+    drop(image);
     cluster.stop().await;
 }
