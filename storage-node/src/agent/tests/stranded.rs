@@ -136,7 +136,7 @@ async fn rebuild_and_return(returning: Returning) {
     assert_eq!(rows, [ward.row(1, LedgerRange::stripes(blob.id, 0..=4))]);
 
     if returning == Returning::Drained {
-        let to = Level::FOURTH;
+        let to = Level::NEWEST;
         root(&ward.metadata, RootCommand::RaiseLevel { to }).await;
         let subject = Subject::Drive(DriveId::new(2));
         root(&ward.metadata, RootCommand::Drain { subject, on: true }).await;
