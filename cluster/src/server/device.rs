@@ -39,7 +39,7 @@ const NO_SPACE: &str = "the file system has no space left for writes; free some 
 const PAUSE: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 
-/// What the service knows of its own device, and of those of the other replicas.
+/// The last known state of this process's device, and of those of the other replicas.
 #[derive(Default)]
 pub(super) struct DeviceStatusCache {
     /// The last measured status; the default value for in-memory storage.

@@ -45,7 +45,7 @@ struct State {
     page_len: Option<usize>,
 }
 
-/// What a bucket does with an upload that it has checked and acknowledges.
+/// The fate of an upload that a bucket has checked and acknowledges.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Loss {
     /// It stores nothing, so an earlier object stays.

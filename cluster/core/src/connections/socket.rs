@@ -1,4 +1,4 @@
-//! What the kernel knows about an accepted connection.
+//! The options and the kernel state of an accepted socket.
 #![expect(
     unsafe_code,
     reason = "tokio lacks these calls, and reports a hang-up only to the owner of the socket"
@@ -65,7 +65,8 @@ impl Socket {
 fn limit_unsent(stream: &TcpStream) -> io::Result<()> {
     let value = UNSENT_MAX;
     let len = libc::socklen_t::try_from(size_of_val(&value)).map_err(io::Error::other)?;
-    let (level, name) = (libc::IPPROTO_TCP, libc::TCP_NOTSENT_LOWAT);
+    let level = libc::IPPROTO_TCP;
+    let name = libc::TCP_NOTSENT_LOWAT;
     let pointer = (&raw const value).cast();
     // SAFETY: the pointer refers to `len` live bytes that the call only reads, and the descriptor
     // is open as long as `stream` is.

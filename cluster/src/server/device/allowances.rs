@@ -1,4 +1,4 @@
-//! What a leader may write to each metadata device before it is measured again (PROTOCOLS 8).
+//! The bytes that a leader may write to a metadata device until its next check (PROTOCOLS 8).
 //!
 //! A measurement allows a part of the space that the device has left. Commands therefore slow down
 //! as it fills, however fast they arrive, and never reach the space that reclamation needs.
