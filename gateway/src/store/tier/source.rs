@@ -249,7 +249,8 @@ impl CheckedBody {
         if self.checksum.take().is_some_and(|sum| !sum.matches()) {
             return Err(TierError::Damaged(
                 "the bytes from the source of the import do not match their ETag or checksum; \
-                 check the object there, and run `enfilade tier recall`"
+                 check the object there, and run `enfilade tier recall`; if its ETags are no \
+                 MD5s, first run `enfilade remote update NAME --verify read-twice`"
                     .to_owned(),
             ));
         }

@@ -115,6 +115,9 @@ impl Source {
                 .split('&')
                 .find_map(|it| it.strip_prefix("partNumber="));
             let part = number.and_then(|it| self.parts.get(it.parse::<usize>().unwrap() - 1));
+            if part == Some(&0) {
+                return error(416, "InvalidPartNumber");
+            }
             let len = part.unwrap_or(&LEN).to_string();
             let count = self.parts.len().to_string();
             headers.push(("content-length", &len));
@@ -168,7 +171,6 @@ async fn a_copy_is_verified_by_any_checksum_of_the_source_or_else_by_a_second_re
         parts: Vec::new(),
         ..source
     };
-    let one_part = Source::of(&[LEN]).opaque("-1");
     for (source, reads_twice, downloads) in [
         (Source::of(&PARTS), false, 1),
         (Source::of(&[LEN]), false, 1),
@@ -187,7 +189,9 @@ async fn a_copy_is_verified_by_any_checksum_of_the_source_or_else_by_a_second_re
         (opaque("").with(KMS), false, 2),
         (without_parts(Source::of(&PARTS)), false, 2),
         (without_parts(opaque("-1")), false, 2),
-        (one_part.with(("server", "MinIO")), false, 2),
+        (Source::of(&[LEN]).with(("server", "MinIO")), false, 1),
+        (Source::of(&[LEN, 0]), false, 1),
+        (Source::of(&[LEN]).opaque("-1"), true, 2),
         (opaque("-3"), true, 2),
     ] {
         let fault = [Fault::Stored, Fault::InTransit][downloads - 1];

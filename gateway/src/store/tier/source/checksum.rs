@@ -119,7 +119,11 @@ impl Parts {
         let mut lens = VecDeque::new();
         let mut left = original.len;
         while let Some(response) = responses.next().await {
-            let len = optional(response)?.and_then(|headers| part_len(&headers, count));
+            let len = match optional(response)? {
+                Some(headers) => part_len(&headers, count),
+                // MinIO refuses the request for an empty last part.
+                None => (left == 0 && !lens.is_empty()).then_some(0),
+            };
             let Some(len) = len.filter(|len| *len <= left) else {
                 return Ok(None);
             };
@@ -168,10 +172,8 @@ impl Parts {
 
 /// The length in the response for one of `count` parts, if their ETags derive from their bytes.
 fn part_len(headers: &HeaderMap, count: u16) -> Option<u64> {
-    // By convention, `-1` also marks an ETag that is no MD5. MinIO reports a part for those too.
-    let is_upload = count > 1
-        || (headers.contains_key("x-amz-mp-parts-count")
-            && !header(headers, "server").is_some_and(|name| name.starts_with("MinIO")));
+    // By convention, `-1` also marks an ETag that is no MD5, and then the source counts no parts.
+    let is_upload = count > 1 || headers.contains_key("x-amz-mp-parts-count");
     let len = header(headers, "content-length")?.parse().ok()?;
     (is_upload && has_md5_etag(headers)).then_some(len)
 }
