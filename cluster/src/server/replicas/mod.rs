@@ -70,7 +70,8 @@ fn loads(view: &RootView) -> BTreeMap<EnclosureId, usize> {
 
 /// Returns the change that best balances replica load across enclosures; `weight` gives the cost of
 /// one replica of a group. Balancing has the lowest priority: it returns `None` while any other
-/// change or split is pending, or moves are paused.
+/// change or split is pending, or moves are paused. Groups with a single replica stay together,
+/// because each further enclosure that held one could stop the cluster.
 pub(super) fn even(
     view: &RootView,
     m: usize,
@@ -79,7 +80,8 @@ pub(super) fn even(
     if !is_calm(view, m) {
         return None;
     }
-    let ids: Vec<PartitionId> = view.groups().collect();
+    let is_replicated = |id: &PartitionId| view.replicas_of(*id).len() > 1;
+    let ids: Vec<PartitionId> = view.groups().filter(is_replicated).collect();
     let group = |id: &PartitionId| Group {
         replicas: view.replicas_of(*id).to_vec(),
         weight: weight(*id),
@@ -360,6 +362,18 @@ mod tests {
         set(&mut view, 2, EnclosureState::Out);
         assert_eq!(next(&view), None);
         assert_eq!(plan(&view, M).len(), 3);
+    }
+
+    #[test]
+    fn single_replicas_are_not_spread_over_enclosures() {
+        let mut view = view(2);
+        view.replicas.root = ids(&[1]);
+        for id in [1, 2, 3].map(PartitionId::new) {
+            add(&mut view, id);
+            view.partitions.get_mut(&id).unwrap().replicas = ids(&[1]);
+        }
+        assert!(is_calm(&view, M));
+        assert!(even(&view, M, |_| 1000).is_none());
     }
 
     #[test]
