@@ -174,7 +174,7 @@ codes! {
     TIER_READ_ONLY = Code::new("tier_read_only", Warning,
         ["Nothing is migrated to it.", "tier claim --help"]);
     TIER_DAMAGED = Code::new("tier_damaged", Warning,
-        ["Those objects have one copy less.", "tier list"])
+        ["Those objects have one copy less, or none.", "tier list"])
         .ends("has no more damaged copies");
     TIER_SCRUB_FAULTS = Code::new("tier_scrub_faults", Warning,
         ["The tier may lose further copies.", "job list"]);
