@@ -105,14 +105,10 @@ impl Handler for ImportJob {
         if failed == 0 {
             return Ok(());
         }
-        // A dry run has no bucket.
-        let effect = self
-            .bucket
-            .map_or("", |_| ", so the bucket stays read-only");
         Err(JobError::Failed(format!(
             "{failed} versions of the source are unreadable or would lose their lock, \
-             encryption or metadata{effect}; fix the cause and repeat \
-             `enfilade bucket import`, or repeat it with --skip-unreadable or --accept-loss"
+             encryption or metadata, so an import leaves the bucket read-only; fix the cause and \
+             repeat `enfilade bucket import`, or repeat it with --skip-unreadable or --accept-loss"
         )))
     }
 
