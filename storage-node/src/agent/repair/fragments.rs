@@ -160,16 +160,7 @@ impl ShardRepair {
             None => match self.sources.owner(id).await {
                 OwnerLookup::Owner(owner) => owner,
                 OwnerLookup::Nowhere if here.is_none() => {
-                    return Ok(match context.ledger.owner(id) {
-                        Some(owner) if self.is_gone(context, id, &owner).await? => Reference::Dead,
-                        // An entry can arrive after its blob was dropped, as with a flip.
-                        None if context.ledger.is_overdue(id, context.now())
-                            && context.census.is_unnamed(id) =>
-                        {
-                            Reference::Dead
-                        }
-                        _ => Reference::Nowhere,
-                    });
+                    return self.reference_of_unheld(context, id).await;
                 }
                 // Only a record can settle it now: a silent member may have a commit mark.
                 OwnerLookup::Nowhere | OwnerLookup::Unsure => {
@@ -194,6 +185,28 @@ impl ShardRepair {
         Ok(match context.metadata.blob(&owner.at, id).await? {
             Some(blob) => Reference::Held(Box::new(blob), owner),
             None => Reference::Dead,
+        })
+    }
+
+    /// The reference state of a blob of which no member holds anything.
+    async fn reference_of_unheld(
+        &self,
+        context: &Context,
+        id: BlobId,
+    ) -> Result<Reference, RepairError> {
+        let Some(owner) = context.ledger.owner(id) else {
+            // An entry can arrive after its blob was dropped, as with a flip.
+            let is_overdue = context.ledger.is_overdue(id, context.now());
+            return Ok(match is_overdue && context.census.is_unnamed(id) {
+                true => Reference::Dead,
+                false => Reference::Nowhere,
+            });
+        };
+        Ok(match context.metadata.blob(&owner.at, id).await? {
+            // The members have dropped stripes that the upload wrote again in another volume.
+            Some(blob) if self.extents(&blob).is_empty() => Reference::Held(Box::new(blob), owner),
+            None if self.is_gone(context, id, &owner).await? => Reference::Dead,
+            _ => Reference::Nowhere,
         })
     }
 

@@ -224,3 +224,19 @@ async fn the_source_of_a_move_reports_its_size_only_while_it_is_the_member() {
         assert_eq!(left.contains(&(DRIVES[0], key)), is_flipped);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_entry_that_arrives_after_the_last_stray_stripe_has_gone_is_closed() {
+    let (ward, written) = sealed().await;
+    let stray = append_stray(&ward, &written[0].0).await;
+    let engine = ward.engine(1);
+    engine.delete(ward.key(1), stray, Vec::new()).await.unwrap();
+    let row = ward.row(1, LedgerRange::stripes(stray, 0..=0));
+    root(&ward.metadata, RootCommand::ReportFaults(vec![row])).await;
+    let failures = &engine.host().metrics().repair.put_off;
+    until("it is tried", || async { failures.get() > 0 }).await;
+    // Only then does its node look for the owner in the records.
+    tokio::time::advance(Duration::from_secs(61)).await;
+    ward.until_clear().await;
+    ward.stop().await;
+}
