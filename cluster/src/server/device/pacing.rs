@@ -25,9 +25,10 @@ use crate::server::{MetadataService, read};
 /// Polls of the other devices per silence timeout: one a second by default.
 const POLLS: u32 = 15;
 
-/// A poll allows the space left on another device divided by this. Its report is up to five polls
-/// old, but of what a command takes at first, only a quarter stays.
-const REPORTED_PARTS: u64 = 4;
+/// A poll allows the space left on another device divided by this. Its report is up to six polls
+/// old, and those must together leave half of the space, as a check of the own device does: on a
+/// busy machine, the other replica may compact nothing meanwhile.
+const REPORTED_PARTS: u64 = 12;
 
 /// An estimate of the space that a command takes until it is compacted. Its bytes are in the log
 /// and in rows, and two more rows may hold its key. All of that is in the write-ahead log, and

@@ -100,6 +100,9 @@ async fn fill_and_empty(cluster: &Cluster, id: u32, content: fn(u128) -> Bytes) 
     let bucket = bucket(client, "bucket").await;
     let kept = put(client, bucket, "kept", 1 << 64, object(0)).await;
     kept.unwrap().unwrap();
+    // An idle leader polls the other devices only after a command. Paced time nearly stops on a
+    // busy machine, so this tiny device could be full before that poll.
+    tokio::time::sleep(Duration::from_secs(1)).await;
     let store = async |number: u128| {
         let key = long_key(number);
         is_accepted(async || put(client, bucket, &key, number, content(number)).await).await
