@@ -213,7 +213,13 @@ impl Cluster {
     pub(crate) async fn admin(&self, arguments: &[&str]) -> Result<Value, String> {
         let url = format!("http://{}", self.admin);
         let all = [arguments, &["--json", "--admin", &url]].concat();
-        let output = run(&all).await;
+        let mut output = run(&all).await;
+        // Another program's writes can stall every process of the machine for longer than a read
+        // may take. A second timeout is the cluster's own.
+        let is_read = arguments.contains(&"list") || arguments.contains(&"status");
+        if is_read && String::from_utf8_lossy(&output.stderr).contains("timed out while reading") {
+            output = run(&all).await;
+        }
         if !output.status.success() {
             return Err(String::from_utf8_lossy(&output.stderr).into_owned());
         }
