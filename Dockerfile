@@ -8,7 +8,7 @@ ARG ENFILADE_COMMIT
 # The cache mounts keep RocksDB compiled between builds.
 RUN --mount=type=cache,target=/usr/local/cargo/registry \
     --mount=type=cache,target=/src/target,sharing=locked \
-    scripts/steady-times.sh \
+    scripts/setup.sh \
     && scripts/dist.sh \
     && mkdir /package \
     && tar --extract --file dist/enfilade-*.tar.gz --directory /package --strip-components=1

@@ -93,4 +93,4 @@ check:
 
 setup:
 	@scripts/setup.sh
-	@scripts/steady-times.sh
+	@scripts/claim-build.sh

@@ -31,11 +31,9 @@ prepare_cross_build() {
 
   # Only a native build selects RocksDB's unity build by itself. Without it, RocksDB takes several
   # times as long to compile.
-  local launcher
-  launcher=$(realpath -m "${CARGO_TARGET_DIR:-target}/$target/unity-cxx.sh")
-  install -D third_party/bindgen-prebuilt/src/unity-cxx.sh "$launcher"
   export ENFILADE_REAL_CXX=${CXX_aarch64_unknown_linux_gnu:-aarch64-linux-gnu-g++}
-  export CXX_aarch64_unknown_linux_gnu=$launcher
+  # shellcheck disable=SC2016 # env(1) expands it; see .cargo/config.toml.
+  export CXX_aarch64_unknown_linux_gnu='env -S ${ENFILADE_UNITY_CXX}'
 }
 
 target=${1:-}

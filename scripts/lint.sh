@@ -10,9 +10,9 @@ python_environment lint scripts/lint-requirements.txt
 node_environment console-lint scripts/console-lint
 
 shellcheck scripts/capabilities.sh tests/clients/host.sh tests/hardware/*.sh
-shellcheck fuzz/rustc.sh scripts/{bench,build,fuzz,lint}.sh scripts/s3-test-users \
+shellcheck fuzz/rustc.sh scripts/{bench,build,claim-build,fuzz,lint}.sh scripts/s3-test-users \
   scripts/test-{arm,clients,hardware}.sh scripts/test.sh scripts/tools.sh \
-  third_party/bindgen-prebuilt/src/unity-cxx.sh
+  scripts/unity-cxx.sh
 shellcheck scripts/{monitor,soak,soak-stages,tools}.sh .ci/run
 shellcheck packaging/deb/{postinst,postrm,prerm} scripts/{dist,notices,package,test-dist}.sh
 # By default, ruff takes the Rust folders in src for Python packages.

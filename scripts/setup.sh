@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Installs only missing build prerequisites: a C++20 compiler and linker (for RocksDB), and Rust.
-# No libclang, cmake or protoc: third_party/bindgen-prebuilt holds RocksDB's bindings.
+# Installs only missing build prerequisites: Rust, and for RocksDB a C++20 compiler, a linker and
+# libclang, which reads its C header.
 #
 #   scripts/setup.sh            what building and testing need
 #   scripts/setup.sh --checks   also rustfmt and clippy
@@ -34,6 +34,18 @@ has_cxx() {
 CXX
 }
 
+# Whether bindgen will find libclang. The tests move the root of the search with ENFILADE_SYSROOT.
+has_libclang() {
+  local folder
+  [ -z "${LIBCLANG_PATH:-}" ] || return 0
+  for folder in "${ENFILADE_SYSROOT:-}"/usr{,/local}/lib{,64}{,/*,/*/lib}; do
+    if compgen -G "$folder/libclang.so*" || compgen -G "$folder/libclang-[0-9]*.so*"; then
+      return 0
+    fi
+  done >/dev/null
+  return 1
+}
+
 wanted_rust() { sed -n 's/^rust-version = "\(.*\)"$/\1/p' "$root/Cargo.toml"; }
 
 # True when `cargo` runs and rustc is new enough. Checked inside the checkout, where a rustup
@@ -53,6 +65,7 @@ has_rust() {
 # Lists the missing Debian and Ubuntu packages; curl only if rustup must be downloaded.
 lacking_packages() {
   has_cxx || printf 'build-essential\n'
+  has_libclang || printf 'libclang-dev\n'
   if ! has_rust && ! has rustup && ! has curl; then
     printf 'curl\nca-certificates\n'
   fi
@@ -61,7 +74,7 @@ lacking_packages() {
 install_packages() {
   local packages=("$@") as_root=()
   local line="sudo apt-get update && sudo apt-get install -y ${packages[*]}"
-  has apt-get || die "no apt-get here; install g++ (11 or newer), make, curl and ca-certificates with the package manager of $(os_name) and run again"
+  has apt-get || die "no apt-get here; install g++ (11 or newer), libclang, make, curl and ca-certificates with the package manager of $(os_name) and run again"
   if [ "$(id -u)" -ne 0 ]; then
     if ! has sudo || ! sudo -n true >/dev/null 2>&1; then
       say "installing packages is not permitted here; run this line, then try again:"

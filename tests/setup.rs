@@ -17,6 +17,7 @@ const BASE_TOOLS: [&str; 10] = [
 
 const OLD_RUST: &str = "echo 'rustc 1.95.0 (59807616e 2026-04-14)'";
 const NEW_RUST: &str = "echo 'rustc 1.100.1 (20ddd0171 2026-11-25)'";
+const LIBCLANG: &str = "usr/lib/llvm-19/lib/libclang-19.so.1";
 const REFUSE: &str = "exit 1";
 const ACCEPT: &str = "exit 0";
 
@@ -40,9 +41,10 @@ impl Machine {
         let machine = Machine {
             folder: tempfile::tempdir().expect("a temporary folder"),
         };
-        for folder in ["bin", "stubs", "home"] {
-            fs::create_dir(machine.path(folder)).expect("an empty folder");
+        for folder in ["bin", "stubs", "home", "usr/lib/llvm-19/lib"] {
+            fs::create_dir_all(machine.path(folder)).expect("an empty folder");
         }
+        fs::write(machine.path(LIBCLANG), "").expect("a file");
         for tool in BASE_TOOLS {
             let real = ["/usr/bin", "/bin"].map(|folder| Path::new(folder).join(tool));
             let real = real.iter().find(|path| path.exists()).expect("a base tool");
@@ -124,6 +126,7 @@ impl Machine {
             .env("PATH", self.path("bin"))
             .env("HOME", self.path("home"))
             .env("TMPDIR", self.path("home"))
+            .env("ENFILADE_SYSROOT", self.path(""))
             .env("STUB_LOG", &log)
             .env("STUB_DIR", self.path("stubs"))
             .env("ENFILADE_OS_RELEASE", self.path("os-release"))
@@ -207,6 +210,15 @@ fn root_gets_a_missing_compiler_from_apt() {
 }
 
 #[test]
+fn libclang_is_installed_and_its_cpp_library_does_not_count() {
+    let machine = Machine::complete();
+    let other = machine.path("usr/lib/llvm-19/lib/libclang-cpp.so.19");
+    fs::rename(machine.path(LIBCLANG), other).expect("a file");
+    let outcome = machine.run(&[]);
+    outcome.did(&["apt-get update", &format!("{APT_INSTALL} libclang-dev")]);
+}
+
+#[test]
 fn a_missing_linker_is_a_missing_compiler() {
     let machine = Machine::complete()
         .compiler_comes_with_apt()
@@ -261,7 +273,7 @@ fn a_system_without_apt_is_told_what_to_install() {
         .without(&["apt-get"]);
     machine.os("Fedora Linux 42");
     let outcome = machine.run(&[]);
-    outcome.refused_with("g++ (11 or newer), make, curl and ca-certificates");
+    outcome.refused_with("g++ (11 or newer), libclang, make, curl and ca-certificates");
     assert!(outcome.text.contains("Fedora Linux 42"));
 }
 

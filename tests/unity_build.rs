@@ -6,7 +6,7 @@ use std::process::Command;
 
 /// Runs the launcher with `echo` as the compiler, and returns the compiler's arguments.
 fn launch(directory: &Path, source: &str) -> String {
-    let launcher = "third_party/bindgen-prebuilt/src/unity-cxx.sh";
+    let launcher = "scripts/unity-cxx.sh";
     let output = Command::new("bash")
         .arg(Path::new(env!("CARGO_MANIFEST_DIR")).join(launcher))
         .args(["-msse4.2", "-c", source])

@@ -5,7 +5,7 @@ use std::fs;
 use std::path::Path;
 
 /// Folders that hold nothing of ours: build output, data of a running cluster, others' code.
-const SKIP: [&str; 4] = [".git", "data", "target", "third_party"];
+const SKIP: [&str; 3] = [".git", "data", "target"];
 
 /// One Rust file.
 #[derive(Debug)]

@@ -8,7 +8,7 @@ set -euo pipefail
 
 # Larger groups compile faster in total, but need more memory per job and use fewer cores.
 group_size=22
-read -ra compiler <<<"$ENFILADE_REAL_CXX"
+read -ra compiler <<<"${ENFILADE_REAL_CXX:-${CXX:-c++}}"
 
 # The `cc` crate probes flags from another directory, and drops a flag (such as the one for
 # hardware CRC32C) if the probe prints anything.
