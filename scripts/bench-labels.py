@@ -3,7 +3,7 @@
 
     bench-labels.py ENFILADE [MODEL]
 
-Installs examples/label-images and scikit-image's photographs in a temporary folder. Each round is a
+Installs docs/examples/label-images and scikit-image's photographs in a temporary folder. Each round is a
 backfill, and then the same photographs in the labeller's code without a cluster.
 """
 
@@ -19,7 +19,7 @@ from pathlib import Path
 from benchmark.processes import run_script
 from benchmark.servers import Enfilade
 
-INSTALL = Path(__file__).resolve().parents[1] / "examples/label-images/install.py"
+INSTALL = Path(__file__).resolve().parents[1] / "docs/examples/label-images/install.py"
 ROUNDS, COPIES = 5, 25
 NAMES = ("astronaut.png", "chelsea.png", "coffee.png", "motorcycle_left.png")
 # Enlarges the photographs to a camera's size, with noise that gives them its file size too.

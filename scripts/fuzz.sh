@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Fuzzes the parsers with libFuzzer, starting from the inputs in fuzz/seeds.
+# Fuzzes the parsers with libFuzzer, starting from the inputs in tests/fuzz/seeds.
 #
 #   scripts/fuzz.sh [TARGET] [SECONDS]
 #
@@ -18,7 +18,7 @@ fail() {
 targets=(policy form chunked pack nas signature expression records changes tls tls-rustls export)
 seconds=${2:-300}
 if [ "${1:-all}" != all ]; then
-  [ -f "fuzz/targets/$1.rs" ] || fail "unknown target $1: use all or one of ${targets[*]}"
+  [ -f "tests/fuzz/targets/$1.rs" ] || fail "unknown target $1: use all or one of ${targets[*]}"
   targets=("$1")
 fi
 [[ $seconds =~ ^[1-9][0-9]*$ ]] || fail "SECONDS must be a positive number, not $seconds"
@@ -40,14 +40,14 @@ esac
 
 # Every dependency but libFuzzer has the version that the product uses.
 work=$build/fuzz
-[ fuzz/Cargo.lock -nt Cargo.lock ] || cp Cargo.lock fuzz/Cargo.lock
-RUSTC_WRAPPER=$root/fuzz/rustc.sh \
-  cargo build --release --manifest-path fuzz/Cargo.toml --target-dir "$work" "${selection[@]}"
+[ tests/fuzz/Cargo.lock -nt Cargo.lock ] || cp Cargo.lock tests/fuzz/Cargo.lock
+RUSTC_WRAPPER=$root/tests/fuzz/rustc.sh \
+  cargo build --release --manifest-path tests/fuzz/Cargo.toml --target-dir "$work" "${selection[@]}"
 
 for target in "${targets[@]}"; do
   printf '== %s, for %d s\n' "$target" "$seconds"
   mkdir -p "$work/corpus/$target" "$work/failures"
   "$work/release/$target" -max_total_time="$seconds" -max_len=32768 -timeout=10 \
     -rss_limit_mb=1024 -verbosity=0 -print_final_stats=1 \
-    -artifact_prefix="$work/failures/$target-" "$work/corpus/$target" "fuzz/seeds/$target"
+    -artifact_prefix="$work/failures/$target-" "$work/corpus/$target" "tests/fuzz/seeds/$target"
 done

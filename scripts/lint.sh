@@ -10,16 +10,15 @@ python_environment lint scripts/lint-requirements.txt
 node_environment console-lint scripts/console-lint
 
 shellcheck scripts/capabilities.sh tests/clients/host.sh tests/hardware/*.sh
-shellcheck fuzz/rustc.sh scripts/{bench,build,claim-build,fuzz,lint}.sh scripts/s3-test-users \
+shellcheck tests/fuzz/rustc.sh scripts/{bench,build,claim-build,fuzz,lint}.sh scripts/s3-test-users \
   scripts/test-{arm,clients,hardware}.sh scripts/test.sh scripts/tools.sh \
   scripts/unity-cxx.sh
 shellcheck scripts/{monitor,soak,soak-stages,tools}.sh .ci/run
 shellcheck packaging/deb/{postinst,postrm,prerm} scripts/{dist,notices,package,test-dist}.sh
-# By default, ruff takes the Rust folders in src for Python packages.
-ruff check --no-cache --line-length 100 --config 'src = ["."]' examples scripts tests
-ruff format --no-cache --line-length 100 --check examples/*/*.py scripts/*.py \
+ruff check --no-cache --line-length 100 docs/examples scripts tests
+ruff format --no-cache --line-length 100 --check docs/examples/*/*.py scripts/*.py \
   scripts/benchmark/*.py tests/{clients,hardware}/*.py
-mypy --strict --ignore-missing-imports --cache-dir=/dev/null examples/*/*.py scripts/*.py \
+mypy --strict --ignore-missing-imports --cache-dir=/dev/null docs/examples/*/*.py scripts/*.py \
   scripts/benchmark/*.py
 scripts/dashboards.py --check
 

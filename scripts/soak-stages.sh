@@ -21,7 +21,7 @@ done
 for part in 1 2 3 4; do
   stage "sim-$part" build_sim "$programs/sim" run 60 --first $((SEED + (part - 1) * 60))
 done
-bugs=$(sed -n '/^const BUGS/,/^];/p' chaos/sim/src/campaign.rs | grep -o 'Bug::[[:alnum:]]*')
+bugs=$(sed -n '/^const BUGS/,/^];/p' crates/chaos-sim/src/campaign.rs | grep -o 'Bug::[[:alnum:]]*')
 for bug in ${bugs//Bug::/}; do
   stage "bug-$bug" build_sim "$programs/sim" bugs "$bug"
 done

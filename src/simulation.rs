@@ -6,13 +6,13 @@ use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::Result;
-use enfilade_core::api::MetadataClient;
-use enfilade_core::api::root::RootView;
-use enfilade_core::env::Env;
 use enfilade_gateway::jobs::{self, JobSpec};
 use enfilade_host::settings::NodeConfig;
 use enfilade_host::signals::StopReason;
 use enfilade_host::transport::Transport;
+use enfilade_meta::api::MetadataClient;
+use enfilade_meta::api::root::RootView;
+use enfilade_meta::env::Env;
 use enfilade_placement::{ClusterId, VolumeId};
 use enfilade_recovery::offline::Saved;
 use enfilade_storage_node::agent::DriveSpec;

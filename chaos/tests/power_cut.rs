@@ -3,7 +3,7 @@
 
 use std::process::Command;
 
-use enfilade_core::testing::require;
+use enfilade_meta::testing::require;
 
 /// Runs the scenario on a small cluster. Returns its output, and whether it passed.
 fn run(flags: &[&str]) -> (String, bool) {

@@ -13,7 +13,7 @@ pub mod settings;
 #[doc(hidden)]
 pub mod simulation;
 
-pub use enfilade_core::{
+pub use enfilade_meta::{
     api, call, client, connections, descriptors, env, file_lock, partition, root, rows, wire,
     workers,
 };

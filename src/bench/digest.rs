@@ -3,11 +3,11 @@
 use std::hint::black_box;
 
 use anyhow::Result;
-use enfilade_core::api::record::ChecksumAlgorithm;
 use enfilade_gateway::digest::Sha;
 use enfilade_gateway::digest::bench::{BODIES, BODY, hash};
 use enfilade_gateway::digest::crc::Crc;
 use enfilade_gateway::digest::kernel::{Kernel, START};
+use enfilade_meta::api::record::ChecksumAlgorithm;
 use serde::Serialize;
 
 use super::{Candidate, measure, noise, table};

@@ -7,7 +7,7 @@
 mod drives;
 
 use anyhow::{Context as _, Result};
-use enfilade_core::api::record::Layout;
+use enfilade_meta::api::record::Layout;
 use enfilade_placement::Profile;
 use enfilade_storage_node::api::shape::Shape;
 use serde::Serialize;

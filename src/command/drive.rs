@@ -7,7 +7,7 @@ use anyhow::{Context as _, Result};
 use clap::{Args, Subcommand};
 use enfilade_cli::commands::say;
 use enfilade_cli::hardware::drive;
-use enfilade_core::env::Env;
+use enfilade_meta::env::Env;
 use enfilade_storage_node::drive::file::FileDrive;
 use enfilade_storage_node::engine::Engine;
 use enfilade_storage_node::host::Host;

@@ -8,9 +8,9 @@ use enfilade_admin::client::AdminClient;
 use enfilade_admin::join::token::JoinToken;
 use enfilade_admin::model::join::IssuedJoinToken;
 use enfilade_admin::model::{BootstrapRequest, InitialReplica};
-use enfilade_core::env::Env;
 use enfilade_crypto::tls::peer::Mode;
 use enfilade_host::credentials::{RootCredentials, Token};
+use enfilade_meta::env::Env;
 use enfilade_placement::units::ByteSize;
 use enfilade_placement::{ChainId, ClusterId, Profile};
 

@@ -13,12 +13,12 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use clap::Args;
-use enfilade_core::env::{self, Env};
 use enfilade_host::hardware::nvme::Namespace;
 use enfilade_host::hardware::service::{self, Request, Response, SOCKET};
 use enfilade_host::hardware::{DeviceHealth, Sysfs};
 use enfilade_host::lock::FolderLock;
 use enfilade_host::settings::NodeConfig;
+use enfilade_meta::env::{self, Env};
 use enfilade_placement::DriveId;
 use parking_lot::Mutex;
 use rustix::io::Errno;

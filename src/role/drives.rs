@@ -7,14 +7,14 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use enfilade_core::api::MetadataClient;
-use enfilade_core::api::restore::FIRST_LIFE;
-use enfilade_core::api::root::RootView;
-use enfilade_core::env::Env;
 use enfilade_host::hardware::service::{self, Request};
 use enfilade_host::limits::Limits;
 use enfilade_host::settings::{DriveConfig, DrivesConfig, NodeConfig};
 use enfilade_host::transport::Transport;
+use enfilade_meta::api::MetadataClient;
+use enfilade_meta::api::restore::FIRST_LIFE;
+use enfilade_meta::api::root::RootView;
+use enfilade_meta::env::Env;
 use enfilade_net::Listener;
 use enfilade_placement::units::ByteSize;
 use enfilade_placement::{ClusterId, DriveId, EnclosureId, Generation, Incarnation};

@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use enfilade_admin::api::routes::Admin;
-use enfilade_core::env::Env;
 use enfilade_formats::{Limits as SandboxLimits, Sandbox};
 use enfilade_gateway::extraction::{self, Extractor};
 use enfilade_gateway::kms::Kms;
 use enfilade_gateway::{Gateway, GatewaySettings};
 use enfilade_host::limits::Limits;
 use enfilade_host::settings::extractor::{Extractors, missing_program};
+use enfilade_meta::env::Env;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 

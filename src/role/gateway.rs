@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use enfilade_admin::api::routes::Admin;
-use enfilade_core::api::MetadataClient;
-use enfilade_core::env::{self, Env};
-use enfilade_core::workers::Supervisor;
 use enfilade_gateway::kms::Kms;
 use enfilade_gateway::{Gateway, GatewaySettings};
 use enfilade_host::limits::Limits;
 use enfilade_host::settings::kms::KmsConfig;
+use enfilade_meta::api::MetadataClient;
+use enfilade_meta::env::{self, Env};
+use enfilade_meta::workers::Supervisor;
 use enfilade_net::Listener;
 use enfilade_storage_node::api::Nodes;
 use tokio::task::JoinHandle;

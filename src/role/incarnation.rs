@@ -5,8 +5,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result};
-use enfilade_core::api::restore::FIRST_LIFE;
 use enfilade_host::files;
+use enfilade_meta::api::restore::FIRST_LIFE;
 use enfilade_placement::Incarnation;
 
 /// The per-incarnation parts of a metadata folder: in-flight snapshots and the database.

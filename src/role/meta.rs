@@ -9,16 +9,16 @@ use enfilade_admin::api::routes;
 use enfilade_admin::model;
 use enfilade_cluster::server::{MetadataService, Replica};
 use enfilade_cluster::settings::Settings;
-use enfilade_core::api::MetadataClient;
-use enfilade_core::api::root::BootstrapParams;
-use enfilade_core::call::{Answer, Call};
-use enfilade_core::client::in_process::{self, LocalService};
-use enfilade_core::client::{ClientSettings, remote};
-use enfilade_core::env::Env;
-use enfilade_core::wire::Peers;
 use enfilade_crypto::tls::peer::{Mode, PeerTls};
 use enfilade_host::credentials::Token;
 use enfilade_host::transport::peers_with;
+use enfilade_meta::api::MetadataClient;
+use enfilade_meta::api::root::BootstrapParams;
+use enfilade_meta::call::{Answer, Call};
+use enfilade_meta::client::in_process::{self, LocalService};
+use enfilade_meta::client::{ClientSettings, remote};
+use enfilade_meta::env::Env;
+use enfilade_meta::wire::Peers;
 use enfilade_net::Listener;
 use enfilade_placement::{ClusterId, EnclosureId, Incarnation, PartitionId, Profile};
 use tokio::task::JoinHandle;
@@ -26,7 +26,7 @@ use tokio::task::JoinHandle;
 use crate::role::identity;
 
 /// The default of `open_volumes`, with which their number follows the number of drives.
-pub(crate) const OPEN_VOLUMES: u32 = enfilade_core::api::root::AUTOMATIC_OPEN_VOLUMES;
+pub(crate) const OPEN_VOLUMES: u32 = enfilade_meta::api::root::AUTOMATIC_OPEN_VOLUMES;
 
 /// A running metadata service.
 pub(crate) struct Meta {

@@ -14,13 +14,13 @@ use std::time::Duration;
 use anyhow::{Result, bail};
 use enfilade_cluster::server::{Replica, StartError};
 use enfilade_cluster::settings::Settings;
-use enfilade_core::api::MetadataClient;
-use enfilade_core::api::root::{Addresses, RootView};
-use enfilade_core::client::remote;
-use enfilade_core::env::Env;
-use enfilade_core::wire::Peers;
-use enfilade_core::workers::Supervisor;
 use enfilade_gateway::Gateway;
+use enfilade_meta::api::MetadataClient;
+use enfilade_meta::api::root::{Addresses, RootView};
+use enfilade_meta::client::remote;
+use enfilade_meta::env::Env;
+use enfilade_meta::wire::Peers;
+use enfilade_meta::workers::Supervisor;
 use enfilade_net::Listener;
 use enfilade_placement::{EnclosureId, Incarnation};
 use enfilade_recovery::catalog;
@@ -480,7 +480,7 @@ impl Process {
                     )
                 }
                 Ok(_) => {}
-                Err(enfilade_core::api::error::MetadataError::Forbidden(why)) => {
+                Err(enfilade_meta::api::error::MetadataError::Forbidden(why)) => {
                     if let Some(life) = newer_incarnation(&self.peers, &self.identity).await {
                         return Err(StaleIncarnation(life).into());
                     }
@@ -630,7 +630,7 @@ async fn take(what: &str, address: Option<SocketAddr>) -> Result<Option<Listener
 
 #[cfg(test)]
 mod tests {
-    use enfilade_core::testing::pace;
+    use enfilade_meta::testing::pace;
     use tokio::net::TcpListener;
 
     use super::*;

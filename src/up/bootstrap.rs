@@ -5,8 +5,6 @@ use std::path::PathBuf;
 
 use anyhow::{Result, anyhow, bail};
 use enfilade_cluster::server::StartError;
-use enfilade_core::api::root::RootRefusal;
-use enfilade_core::env::Env;
 use enfilade_host::credentials::Token;
 use enfilade_host::layout::Layout;
 use enfilade_host::limits::LimitOverrides;
@@ -14,6 +12,8 @@ use enfilade_host::run_file::{ProcessState, RunEnclosure, RunFile};
 use enfilade_host::settings::backup::BackupConfig;
 use enfilade_host::settings::extractor::Extractors;
 use enfilade_host::{files, os};
+use enfilade_meta::api::root::RootRefusal;
+use enfilade_meta::env::Env;
 use enfilade_placement::units::ByteSize;
 use enfilade_placement::{ChainId, DriveId, EnclosureId};
 use enfilade_recovery::catalog;

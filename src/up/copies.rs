@@ -8,13 +8,13 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Result, ensure};
-use enfilade_core::env::Env;
 use enfilade_host::credentials::Token;
 use enfilade_host::files::{self, Secrecy};
 use enfilade_host::layout::Layout;
 use enfilade_host::os;
 use enfilade_host::run_file::RunFile;
 use enfilade_host::settings::NodeConfig;
+use enfilade_meta::env::Env;
 
 use crate::up::description::Description;
 use crate::up::ports;

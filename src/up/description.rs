@@ -4,9 +4,9 @@
 use std::path::PathBuf;
 
 use anyhow::{Context as _, Result, bail, ensure};
-use enfilade_core::env::Env;
 use enfilade_host::files::{self, Secrecy};
 use enfilade_host::layout::Layout;
+use enfilade_meta::env::Env;
 use enfilade_placement::units::ByteSize;
 use enfilade_placement::{ChainId, ClusterId, DriveId, EnclosureId, Incarnation, Profile};
 use enfilade_recovery::catalog;

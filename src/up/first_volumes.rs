@@ -5,8 +5,8 @@
 
 use std::time::Duration;
 
-use enfilade_core::api::root::RootView;
 use enfilade_gateway::Gateway;
+use enfilade_meta::api::root::RootView;
 use enfilade_placement::spread::spread;
 use enfilade_placement::{Volume, VolumeState};
 

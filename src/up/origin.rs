@@ -9,9 +9,9 @@ use std::time::UNIX_EPOCH;
 
 use anyhow::{Context as _, Result};
 use enfilade_cluster::server::COPIED;
-use enfilade_core::env::Env;
 use enfilade_host::files::{self, Secrecy};
 use enfilade_host::layout::Layout;
+use enfilade_meta::env::Env;
 use serde::{Deserialize, Serialize};
 
 use crate::up::copies;

@@ -78,7 +78,7 @@ fn topology(description: &Description) -> Topology {
 
 #[cfg(test)]
 mod tests {
-    use enfilade_core::env::Env;
+    use enfilade_meta::env::Env;
     use enfilade_placement::ClusterId;
 
     use super::*;

@@ -6,8 +6,8 @@ use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::net::{self as unix, UnixDatagram};
 
 use anyhow::{Result, bail};
-use enfilade_core::env::Env;
 use enfilade_host::os;
+use enfilade_meta::env::Env;
 use parking_lot::Mutex;
 
 /// Ports below this are often taken by services.

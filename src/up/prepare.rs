@@ -5,11 +5,11 @@ use std::io;
 
 use anyhow::{Context as _, Result, bail};
 use enfilade_admin::server::bind;
-use enfilade_core::env::Env;
 use enfilade_host::credentials::{RootCredentials, Token};
 use enfilade_host::layout::Layout;
 use enfilade_host::lock::{FolderLock, refuse_survivors};
 use enfilade_host::{files, os};
+use enfilade_meta::env::Env;
 use enfilade_net::Listener;
 
 use crate::up::args::UpArgs;
@@ -178,7 +178,7 @@ fn refuse_foreign(layout: &Layout) -> Result<()> {
 #[cfg(test)]
 mod tests {
     use clap::Parser as _;
-    use enfilade_core::testing::pace;
+    use enfilade_meta::testing::pace;
 
     use super::*;
     use crate::command::{Cli, Command};

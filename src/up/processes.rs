@@ -12,9 +12,6 @@ use async_trait::async_trait;
 use enfilade_admin::join::join;
 use enfilade_admin::keyring::Custodian;
 use enfilade_admin::{EnclosureError, Enclosures, model};
-use enfilade_core::api::MetadataClient;
-use enfilade_core::api::root::Addresses;
-use enfilade_core::env::Env;
 use enfilade_gateway::Gateway;
 use enfilade_host::files::{self, Secrecy};
 use enfilade_host::run_file::{ProcessState, RunEnclosure};
@@ -22,6 +19,9 @@ use enfilade_host::settings::tls::TlsConfig;
 use enfilade_host::settings::{
     AdminConfig, Capacity, DriveConfig, DrivesConfig, MetaAddress, MetaConfig, NodeConfig, Role,
 };
+use enfilade_meta::api::MetadataClient;
+use enfilade_meta::api::root::Addresses;
+use enfilade_meta::env::Env;
 use enfilade_placement::EnclosureId;
 
 use crate::role::drives::DeferredNodes;

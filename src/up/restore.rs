@@ -133,7 +133,7 @@ fn apply_to_process(layout: &Layout, description: &Description, member: &Member)
 mod tests {
     use std::fs;
 
-    use enfilade_core::env::Env;
+    use enfilade_meta::env::Env;
     use enfilade_placement::ClusterId;
     use enfilade_placement::{EnclosureId, Incarnation};
 

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use enfilade_core::env::Env;
 use enfilade_host::parse;
+use enfilade_meta::env::Env;
 use enfilade_placement::units::ByteSize;
 use enfilade_placement::{DriveId, EnclosureId};
 use enfilade_storage_node::api::append::{AppendAck, AppendRequest};

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use enfilade_core::env::Env;
+use enfilade_meta::env::Env;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::engine::commit::Committers;

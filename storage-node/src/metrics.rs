@@ -1,6 +1,6 @@
 //! Metrics of the drives of a process.
 
-use enfilade_core::api::moves::Reason;
+use enfilade_meta::api::moves::Reason;
 use prometheus::core::Collector;
 use prometheus::{
     GaugeVec, Histogram, HistogramOpts, IntCounter, IntCounterVec, IntGaugeVec, Opts, Registry,

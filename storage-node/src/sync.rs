@@ -8,7 +8,7 @@ use std::io;
 use std::sync::{Mutex, MutexGuard, PoisonError, TryLockError};
 use std::time::Duration;
 
-use enfilade_core::env;
+use enfilade_meta::env;
 
 #[cfg(test)]
 pub(crate) mod schedule;

@@ -27,8 +27,8 @@ mod outbox;
 mod preamble;
 
 use bytes::{Bytes, BytesMut};
-use enfilade_core::api::encoding;
 use enfilade_digest::crc::CrcAlgorithm;
+use enfilade_meta::api::encoding;
 use enfilade_placement::EnclosureId;
 use http::StatusCode;
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,4 @@
-"""examples/label-images with a real model, from its installation to a search in a real browser.
+"""docs/examples/label-images with a real model, from its installation to a search in a real browser.
 
 The module installs the example and its photographs from PyPI, and downloads the model from the
 Hugging Face Hub. LABELS_MODEL names another model, or a folder that has one.
@@ -19,7 +19,7 @@ from test_extraction_jobs import SMALL, found
 import cluster
 
 HERE = Path(__file__).resolve().parent
-INSTALL = HERE.parents[1] / "examples/label-images/install.py"
+INSTALL = HERE.parents[1] / "docs/examples/label-images/install.py"
 MODEL = os.environ.get("LABELS_MODEL", "timm/resnet18.a1_in1k")
 # Downloads need the proxies and settings that the fixture `clean_environment` hides.
 CALLER = dict(os.environ)

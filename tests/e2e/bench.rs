@@ -3,7 +3,7 @@
 use std::process::{Output, Stdio};
 use std::sync::Arc;
 
-use enfilade_core::testing::eventually;
+use enfilade_meta::testing::eventually;
 use enfilade_remote::mock::{MockServer, error, response};
 use parking_lot::Mutex;
 use serde_json::Value;

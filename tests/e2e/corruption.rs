@@ -3,7 +3,7 @@
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 
-use enfilade_core::testing::{check, eventually};
+use enfilade_meta::testing::{check, eventually};
 use serde_json::Value;
 
 use crate::cluster::Cluster;

@@ -5,7 +5,7 @@ use std::fs::DirEntry;
 use std::path::Path;
 
 use aws_sdk_s3::Client;
-use enfilade_core::testing::eventually;
+use enfilade_meta::testing::eventually;
 use futures::future::join_all;
 
 use crate::cluster::{Cluster, bytes};

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use enfilade_core::testing::eventually;
+use enfilade_meta::testing::eventually;
 use serde_json::Value;
 
 use crate::cluster::Cluster;

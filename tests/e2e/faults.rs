@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use enfilade_core::testing::{check, eventually};
+use enfilade_meta::testing::{check, eventually};
 use serde_json::Value;
 use tokio::process::Command;
 
@@ -202,7 +202,7 @@ pub(crate) async fn of_drives_are_told_and_lose_nothing() {
     }
     cluster.stop().await;
     let image = cluster.data().join("image");
-    let device = match enfilade_core::testing::require("loop") {
+    let device = match enfilade_meta::testing::require("loop") {
         true => Some(Device::under(&folder(&cluster, 1, 1), image).await),
         false => None,
     };

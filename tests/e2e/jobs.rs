@@ -4,7 +4,7 @@ use aws_sdk_s3::types::{
     BucketLifecycleConfiguration, ExpirationStatus, LifecycleExpiration, LifecycleRule,
     LifecycleRuleFilter,
 };
-use enfilade_core::testing::eventually;
+use enfilade_meta::testing::eventually;
 
 use crate::cluster::Cluster;
 use crate::objects::put;

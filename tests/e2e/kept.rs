@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use aws_sdk_s3::Client;
-use enfilade_core::testing::eventually;
+use enfilade_meta::testing::eventually;
 
 use crate::cluster::bytes;
 use crate::objects::{get, put};

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use aws_sdk_s3::Client;
 use aws_sdk_s3::primitives::ByteStream;
-use enfilade_core::testing::eventually;
+use enfilade_meta::testing::eventually;
 use tokio::task::JoinHandle;
 
 use crate::cluster::{Cluster, bytes};

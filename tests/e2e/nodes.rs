@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use aws_sdk_s3::Client;
 use aws_sdk_s3::types::ServerSideEncryption;
-use enfilade_core::testing::eventually;
+use enfilade_meta::testing::eventually;
 use serde_json::Value;
 use tempfile::TempDir;
 use tokio::process::Child;

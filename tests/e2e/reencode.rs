@@ -1,6 +1,6 @@
 //! `bucket set --class` through the command line, across a restart.
 
-use enfilade_core::testing::eventually;
+use enfilade_meta::testing::eventually;
 
 use crate::cluster::{Cluster, bytes, run};
 use crate::objects::{get, put};

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use enfilade_core::testing::eventually;
+use enfilade_meta::testing::eventually;
 use enfilade_remote::MARKER;
 use enfilade_remote::mock::{MockServer, error};
 use serde_json::{Value, json};

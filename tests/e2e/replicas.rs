@@ -1,6 +1,6 @@
 //! Metadata replicas: an enclosure that held some is lost for good, others follow.
 
-use enfilade_core::testing::eventually;
+use enfilade_meta::testing::eventually;
 use serde_json::Value;
 
 use crate::cluster::{Cluster, bytes};

@@ -4,7 +4,7 @@
 mod procedures;
 
 use aws_sdk_s3::primitives::ByteStream;
-use enfilade_core::testing::eventually;
+use enfilade_meta::testing::eventually;
 use serde_json::Value;
 
 use crate::cluster::{Cluster, PASSWORD, USER, bytes, program};

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use aws_sdk_s3::Client;
 use aws_sdk_s3::primitives::ByteStream;
 use aws_sdk_s3::types::{CompletedMultipartUpload, CompletedPart};
-use enfilade_core::testing::eventually;
+use enfilade_meta::testing::eventually;
 use serde_json::Value;
 
 use crate::cluster::{Cluster, bytes, run};

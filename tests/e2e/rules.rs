@@ -3,7 +3,7 @@
 use aws_sdk_s3::Client;
 use aws_sdk_s3::error::ProvideErrorMetadata as _;
 use aws_sdk_s3::types::{BucketVersioningStatus, RestoreRequest, VersioningConfiguration};
-use enfilade_core::testing::{eventually, until};
+use enfilade_meta::testing::{eventually, until};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 

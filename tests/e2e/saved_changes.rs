@@ -4,8 +4,8 @@ use std::path::{Path, PathBuf};
 use std::time::{Instant, SystemTime};
 
 use enfilade_admin::client::AdminClient;
-use enfilade_core::testing::eventually;
 use enfilade_host::credentials::RootCredentials;
+use enfilade_meta::testing::eventually;
 use serde_json::{Value, json};
 
 use crate::cluster::{Cluster, PASSWORD, USER, bytes, run};

@@ -11,7 +11,7 @@ use aws_sdk_s3::types::{
     VersioningConfiguration,
 };
 use bytes::Bytes;
-use enfilade_core::testing::eventually;
+use enfilade_meta::testing::eventually;
 use enfilade_remote::RemoteError::{Changed, NotFound, Unavailable};
 use enfilade_remote::mock::MockServer;
 use enfilade_remote::s3::S3Client;

@@ -1,6 +1,6 @@
 //! Jobs that are divided into slices, and packs, together with splits and backups.
 
-use enfilade_core::testing::{check, eventually};
+use enfilade_meta::testing::{check, eventually};
 use enfilade_remote::mock::MockBucket;
 use serde_json::json;
 

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use aws_sdk_s3::primitives::ByteStream;
 use aws_sdk_s3::types::ObjectLockLegalHoldStatus;
-use enfilade_core::testing::eventually;
+use enfilade_meta::testing::eventually;
 
 use crate::cluster::{Cluster, bytes, files_in};
 

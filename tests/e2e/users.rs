@@ -1,6 +1,6 @@
 //! Users, keys and policies, from the command line to S3.
 
-use enfilade_core::testing::eventually;
+use enfilade_meta::testing::eventually;
 use serde_json::{Value, json};
 
 use crate::cluster::{Cluster, client, program};

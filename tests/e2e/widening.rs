@@ -1,6 +1,6 @@
 //! A cluster of eight enclosures follows the suggestion of `status`.
 
-use enfilade_core::testing::eventually;
+use enfilade_meta::testing::eventually;
 
 use crate::cluster::{Cluster, bytes};
 use crate::objects::{get, put};

@@ -28,35 +28,35 @@ const BANNED_MODULES: [&str; 5] = ["utils", "common", "helpers", "misc", "manage
 
 /// Where decisions are made: plain functions over plain data.
 const PURE: [&str; 6] = [
-    "iam/src/",
-    "query/src/",
+    "crates/iam/src/",
+    "crates/query/src/",
     "placement/src/",
-    "cluster/core/src/root/",
-    "cluster/core/src/partition/",
-    "storage-node/erasure/src/",
+    "crates/meta/src/root/",
+    "crates/meta/src/partition/",
+    "crates/erasure/src/",
 ];
 
 /// Reads of the world, where they may stand, and what to use elsewhere.
 const ENVIRONMENT: [(&str, &[&str], &str); 7] = [
     (
         "Instant::now",
-        &["cluster/core/src/env"],
+        &["crates/meta/src/env"],
         "cluster::env::Clock",
     ),
     (
         "SystemTime::now",
-        &["cluster/core/src/env"],
+        &["crates/meta/src/env"],
         "cluster::env::Clock",
     ),
-    ("rand::rng(", &["cluster/core/src/env"], "cluster::env::Rng"),
+    ("rand::rng(", &["crates/meta/src/env"], "cluster::env::Rng"),
     (
         "rand::random",
-        &["cluster/core/src/env"],
+        &["crates/meta/src/env"],
         "cluster::env::Rng",
     ),
     (
         "task::spawn_blocking",
-        &["cluster/core/src/env"],
+        &["crates/meta/src/env"],
         "cluster::env::spawn_blocking",
     ),
     ("thread::sleep", &[], "an awaited condition"),
@@ -67,7 +67,7 @@ const ENVIRONMENT: [(&str, &[&str], &str); 7] = [
 const SIMULATED: [&str; 5] = [
     "placement/src/",
     "cluster/src/",
-    "cluster/core/src/",
+    "crates/meta/src/",
     "storage-node/src/",
     "gateway/src/",
 ];
@@ -76,7 +76,7 @@ const SIMULATED: [&str; 5] = [
 const DOORS: [(&str, &str, &[&str]); 3] = [
     (
         "storage-node/src/",
-        "enfilade_core",
+        "enfilade_meta",
         &[
             "api",
             "backup",
@@ -91,7 +91,7 @@ const DOORS: [(&str, &str, &[&str]); 3] = [
     ),
     (
         "gateway/src/",
-        "enfilade_core",
+        "enfilade_meta",
         &[
             "api",
             "bugs",
@@ -408,7 +408,7 @@ mod tests {
     #[test]
     fn async_code_is_found_in_pure_folders_only() {
         let text = "async fn a() {}\nfn asynchronous() {}\n";
-        assert_eq!(lines(pure, "cluster/core/src/root/apply.rs", text), [1]);
+        assert_eq!(lines(pure, "crates/meta/src/root/apply.rs", text), [1]);
         assert_eq!(lines(pure, "cluster/src/server.rs", text), [] as [usize; 0]);
     }
 
@@ -423,7 +423,7 @@ mod tests {
         let text = "let a = Instant::now();\n";
         assert_eq!(lines(environment, "cluster/src/raft.rs", text), [1]);
         assert_eq!(
-            lines(environment, "cluster/core/src/env.rs", text),
+            lines(environment, "crates/meta/src/env.rs", text),
             [] as [usize; 0]
         );
         assert_eq!(lines(environment, "src/main.rs", text), [] as [usize; 0]);
@@ -433,9 +433,9 @@ mod tests {
 
     #[test]
     fn only_the_open_modules_of_a_crate_are_named() {
-        let text = "use enfilade_core::api::X;\nuse enfilade_core::root::Y;\n\
-                    use enfilade_core::Z;\n\
-                    use enfilade_core::{\n    Z, api::{A, b},\n    root::C,\n};\n";
+        let text = "use enfilade_meta::api::X;\nuse enfilade_meta::root::Y;\n\
+                    use enfilade_meta::Z;\n\
+                    use enfilade_meta::{\n    Z, api::{A, b},\n    root::C,\n};\n";
         assert_eq!(lines(door, "gateway/src/a.rs", text), [2, 4]);
         assert_eq!(lines(door, "src/a.rs", text), [] as [usize; 0]);
     }

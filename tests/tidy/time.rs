@@ -4,10 +4,16 @@ use super::Finding;
 use super::source::Source;
 
 /// The home of the test clock and of polling.
-const HOME: &str = "cluster/core/src/testing/";
+const HOME: &str = "crates/meta/src/testing/";
 
-/// Code that cannot use them: it does not depend on `enfilade-core`, or it drives real processes.
-const INDEPENDENT: [&str; 4] = ["chaos/", "crypto/", "formats/", "remote/"];
+/// Code that cannot use them: it does not depend on `enfilade-meta`, or it drives real processes.
+const INDEPENDENT: [&str; 5] = [
+    "chaos/",
+    "crates/chaos-",
+    "crates/crypto/",
+    "crates/formats/",
+    "crates/remote/",
+];
 const END_TO_END: &str = "tests/e2e";
 
 const OWN_HELPERS: [(&str, &str); 5] = [
@@ -27,7 +33,7 @@ pub(crate) fn time(source: &Source) -> Vec<Finding> {
     for (number, line) in (1..).zip(source.code.lines()) {
         for (mark, instead) in OWN_HELPERS {
             if line.contains(mark) && source.is_test(number) {
-                let text = format!("`{mark}`: use `enfilade_core::testing::{instead}`");
+                let text = format!("`{mark}`: use `enfilade_meta::testing::{instead}`");
                 findings.push(Finding::new(path, number, text));
             }
         }

@@ -7,7 +7,7 @@ use std::os::unix::fs::FileExt;
 use super::{Fate, Volatile};
 
 fn mounted() -> Option<(tempfile::TempDir, Volatile)> {
-    enfilade_core::testing::require("fuse").then(|| {
+    enfilade_meta::testing::require("fuse").then(|| {
         let folder = tempfile::tempdir().unwrap();
         let volatile = Volatile::mount(folder.path()).unwrap();
         (folder, volatile)

@@ -8,7 +8,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use enfilade_core::api::loading::{Loading, Offer};
+use enfilade_meta::api::loading::{Loading, Offer};
 use enfilade_placement::{EnclosureId, Incarnation, PartitionId, RequestId};
 
 use super::replay::Scratch;

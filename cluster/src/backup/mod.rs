@@ -20,8 +20,8 @@ pub(crate) mod writes;
 #[cfg(test)]
 pub(crate) mod tests;
 
-pub use enfilade_core::backup::{BackupError, GroupFile, Manifest, journal, manifest, verify};
-use enfilade_core::backup::{MANIFEST, file, path_of, read};
+pub use enfilade_meta::backup::{BackupError, GroupFile, Manifest, journal, manifest, verify};
+use enfilade_meta::backup::{MANIFEST, file, path_of, read};
 #[doc(hidden)]
 pub use load::{lacking, load, submit};
 pub(crate) use record::saved_ends;

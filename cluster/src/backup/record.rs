@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use enfilade_core::backup::changes::{Chain, Frame, Kind, Place, Point};
+use enfilade_meta::backup::changes::{Chain, Frame, Kind, Place, Point};
 use enfilade_placement::{DriveId, EnclosureId, PartitionId};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};

@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use enfilade_core::backup::changes::{Chain, Change, Kind, Point, Range};
+use enfilade_meta::backup::changes::{Chain, Change, Kind, Point, Range};
 use enfilade_placement::{ClusterId, PartitionId};
 
 use super::restore::unfit;

@@ -8,7 +8,7 @@ use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use enfilade_core::backup::changes::Range;
+use enfilade_meta::backup::changes::Range;
 use enfilade_placement::{BucketId, Incarnation, PartitionId};
 
 use super::BackupError;

@@ -8,10 +8,10 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use enfilade_core::api::document::{DocumentKey, NAS_ATTACHMENT};
-use enfilade_core::backup::changes::{Chain, Kind, Point, Range};
-use enfilade_core::backup::position_row;
 use enfilade_crypto::DataKey;
+use enfilade_meta::api::document::{DocumentKey, NAS_ATTACHMENT};
+use enfilade_meta::backup::changes::{Chain, Kind, Point, Range};
+use enfilade_meta::backup::position_row;
 use enfilade_placement::{ClusterId, Incarnation, PartitionId};
 
 use super::replay::{Cut, Mark, Scratch, State, marks, range_in};

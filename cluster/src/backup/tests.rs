@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use enfilade_core::testing::TestClock;
+use enfilade_meta::testing::TestClock;
 use enfilade_placement::{
     BlobId, BucketId, ChainId, ClusterId, DriveId, EnclosureId, Epoch, Generation, Incarnation,
     IntentId, PartitionId, Profile, RequestId, Stamp,

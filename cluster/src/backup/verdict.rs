@@ -9,7 +9,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use enfilade_core::backup::changes::{Place, Range};
+use enfilade_meta::backup::changes::{Place, Range};
 use enfilade_placement::{DriveId, EnclosureId, Incarnation, PartitionId};
 use serde::{Deserialize, Serialize};
 

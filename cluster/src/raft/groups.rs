@@ -18,7 +18,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use enfilade_core::bugs::Bug;
+use enfilade_meta::bugs::Bug;
 use enfilade_placement::{EnclosureId, PartitionId};
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ClientWriteError, ForwardToLeader, InitializeError, RaftError};

@@ -16,8 +16,8 @@ use std::path::Path;
 use std::time::{Duration, UNIX_EPOCH};
 
 use bytes::Bytes;
-use enfilade_core::api::clocks::{self, ClockReading, DEVIATION_MAX, TrustedTime};
-use enfilade_core::bugs::Bug;
+use enfilade_meta::api::clocks::{self, ClockReading, DEVIATION_MAX, TrustedTime};
+use enfilade_meta::bugs::Bug;
 use enfilade_placement::{PartitionId, RequestId};
 use parking_lot::Mutex;
 

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use enfilade_core::backup::POSITION_TABLE;
+use enfilade_meta::backup::POSITION_TABLE;
 use enfilade_placement::{PartitionId, RequestId};
 use parking_lot::Mutex;
 

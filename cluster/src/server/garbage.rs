@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use enfilade_core::bugs::Bug;
+use enfilade_meta::bugs::Bug;
 
 use crate::api::Result;
 use crate::api::error::MetadataError;

@@ -24,8 +24,8 @@ mod start;
 mod status;
 mod view;
 
-pub use enfilade_core::read;
-use enfilade_core::reports::qos;
+pub use enfilade_meta::read;
+use enfilade_meta::reports::qos;
 use futures::future::BoxFuture;
 
 use std::sync::Arc;
@@ -34,7 +34,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use enfilade_core::bugs::Bug;
+use enfilade_meta::bugs::Bug;
 use enfilade_placement::{ClusterId, EnclosureId, Epoch, Incarnation, PartitionId, RequestId};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;

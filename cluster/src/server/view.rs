@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use enfilade_core::reports::leases::ViewLeases;
+use enfilade_meta::reports::leases::ViewLeases;
 use enfilade_placement::PartitionId;
 use parking_lot::Mutex;
 

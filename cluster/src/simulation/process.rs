@@ -8,7 +8,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use enfilade_core::testing::TestClock;
+use enfilade_meta::testing::TestClock;
 use enfilade_placement::{ClusterId, EnclosureId, Incarnation};
 
 use super::device::Device;

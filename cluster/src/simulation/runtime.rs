@@ -4,7 +4,7 @@
 use std::cell::RefCell;
 use std::time::Duration;
 
-use enfilade_core::testing::simulation::{is_running, set_running};
+use enfilade_meta::testing::simulation::{is_running, set_running};
 use futures::FutureExt;
 use openraft_rt::deterministic_rng::DeterministicRng;
 use openraft_rt::{AsyncRuntime, OptionalSend};

@@ -9,17 +9,17 @@ mod describe;
 mod token;
 mod viewer;
 
-use enfilade_core::api::level::Level;
+use enfilade_meta::api::level::Level;
 use enfilade_placement::BucketId;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use enfilade_core::api::document::Documents;
-use enfilade_core::api::key::{KEY_LEN_MAX, ObjectKey, RowPrefix};
-use enfilade_core::api::query::PAGE_MAX;
-use enfilade_core::api::search::{Condition, Filter, SearchQuery};
-use enfilade_core::env;
 use enfilade_iam::Caller;
+use enfilade_meta::api::document::Documents;
+use enfilade_meta::api::key::{KEY_LEN_MAX, ObjectKey, RowPrefix};
+use enfilade_meta::api::query::PAGE_MAX;
+use enfilade_meta::api::search::{Condition, Filter, SearchQuery};
+use enfilade_meta::env;
 use http::{HeaderMap, StatusCode};
 use s3s::{S3Error, S3Result};
 use serde::{Deserialize, Serialize};

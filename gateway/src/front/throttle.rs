@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use enfilade_core::env::Clock;
+use enfilade_meta::env::Clock;
 use parking_lot::Mutex;
 
 /// The most sources with recent failures. A further one replaces the source that has the fewest.
@@ -137,7 +137,7 @@ impl Throttle {
 mod tests {
     use std::net::Ipv4Addr;
 
-    use enfilade_core::env::Env;
+    use enfilade_meta::env::Env;
     use futures::future::join_all;
 
     use super::*;

@@ -6,12 +6,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use enfilade_core::api::MetadataClient;
-use enfilade_core::api::command::GroupTime;
-use enfilade_core::api::document::{DocumentEdit, DocumentKey, Documents};
-use enfilade_core::api::root::RootView;
-use enfilade_core::api::work::{JobId, OutboxEntry, Queue, WorkStatus};
-use enfilade_core::env::Env;
+use enfilade_meta::api::MetadataClient;
+use enfilade_meta::api::command::GroupTime;
+use enfilade_meta::api::document::{DocumentEdit, DocumentKey, Documents};
+use enfilade_meta::api::root::RootView;
+use enfilade_meta::api::work::{JobId, OutboxEntry, Queue, WorkStatus};
+use enfilade_meta::env::Env;
 use enfilade_placement::BucketId;
 use serde::{Deserialize, Serialize};
 

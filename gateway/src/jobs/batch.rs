@@ -9,7 +9,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
-use enfilade_core::env::Env;
+use enfilade_meta::env::Env;
 use parking_lot::Mutex;
 use tokio::sync::{OnceCell, watch};
 

@@ -1,6 +1,6 @@
 //! The charges of the providers of tiers: those that a job expects, and those that it has caused.
 
-use enfilade_core::api::residency::RemoteId;
+use enfilade_meta::api::residency::RemoteId;
 use serde::{Deserialize, Serialize};
 
 use super::TaskContext;

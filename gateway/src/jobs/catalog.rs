@@ -1,11 +1,11 @@
 //! The documents of jobs, and the changes that operators and runners make to them.
 
-use enfilade_core::api::MetadataClient;
-use enfilade_core::api::class::CLASS_KIND;
-use enfilade_core::api::document::{Document, DocumentEdit, DocumentKey, Documents};
-use enfilade_core::api::root::{RootCommand, RootOutcome, RootRefusal};
-use enfilade_core::api::work::{JobId, Queue, TaskOp, WorkStatus};
-use enfilade_core::env::Env;
+use enfilade_meta::api::MetadataClient;
+use enfilade_meta::api::class::CLASS_KIND;
+use enfilade_meta::api::document::{Document, DocumentEdit, DocumentKey, Documents};
+use enfilade_meta::api::root::{RootCommand, RootOutcome, RootRefusal};
+use enfilade_meta::api::work::{JobId, Queue, TaskOp, WorkStatus};
+use enfilade_meta::env::Env;
 use enfilade_placement::{BucketId, RequestId};
 use serde::{Deserialize, Serialize};
 

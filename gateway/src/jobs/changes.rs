@@ -3,10 +3,10 @@
 //! Only the partitions that hold the bucket become due. They extend their latest pass by a scan of
 //! the changed buckets, so frequent changes do not postpone the next pass over all the others.
 
-use enfilade_core::api::document::{DocumentKey, Documents};
-use enfilade_core::api::key::RowPrefix;
-use enfilade_core::api::level::Level;
-use enfilade_core::api::work::WorkStatus;
+use enfilade_meta::api::document::{DocumentKey, Documents};
+use enfilade_meta::api::key::RowPrefix;
+use enfilade_meta::api::level::Level;
+use enfilade_meta::api::work::WorkStatus;
 use enfilade_placement::BucketId;
 
 use super::catalog::Job;

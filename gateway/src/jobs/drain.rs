@@ -7,11 +7,11 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use enfilade_core::api::document::Documents;
-use enfilade_core::api::level::Level;
-use enfilade_core::api::query::PAGE_MAX;
-use enfilade_core::api::work::{Item, OutboxEntry, Queue, TaskOp};
-use enfilade_core::env;
+use enfilade_meta::api::document::Documents;
+use enfilade_meta::api::level::Level;
+use enfilade_meta::api::query::PAGE_MAX;
+use enfilade_meta::api::work::{Item, OutboxEntry, Queue, TaskOp};
+use enfilade_meta::env;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;

@@ -1,6 +1,6 @@
 //! The errors of jobs.
 
-use enfilade_core::api::error::MetadataError;
+use enfilade_meta::api::error::MetadataError;
 use enfilade_remote::RemoteError;
 
 use crate::path::types::{ReadError, TierError};

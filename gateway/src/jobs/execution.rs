@@ -4,9 +4,9 @@ use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 
-use enfilade_core::api::document::{DocumentEdit, DocumentKey};
-use enfilade_core::api::journal;
-use enfilade_core::api::work::TaskOp;
+use enfilade_meta::api::document::{DocumentEdit, DocumentKey};
+use enfilade_meta::api::journal;
+use enfilade_meta::api::work::TaskOp;
 use futures::FutureExt as _;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use enfilade_core::api::document::Documents;
-use enfilade_core::api::work::WorkStatus;
+use enfilade_meta::api::document::Documents;
+use enfilade_meta::api::work::WorkStatus;
 use prometheus::core::Collector;
 use prometheus::{Counter, IntCounterVec, IntGaugeVec, Opts, Registry};
 

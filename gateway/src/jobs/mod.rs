@@ -35,8 +35,8 @@ mod task;
 pub(crate) mod transfer;
 mod warnings;
 
-use enfilade_core::api::document::DocumentKey;
-use enfilade_core::api::work::Queue;
+use enfilade_meta::api::document::DocumentKey;
+use enfilade_meta::api::work::Queue;
 use enfilade_placement::BucketId;
 use futures::future::BoxFuture;
 

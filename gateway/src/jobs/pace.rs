@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use enfilade_core::env::Clock;
+use enfilade_meta::env::Clock;
 
 /// Jobs always run in the first part of each period, which is their QoS share. Periods follow the
 /// wall clock, so that all gateways leave the drives to clients at the same time.
@@ -52,7 +52,7 @@ impl Drop for ClientRequest {
 
 #[cfg(test)]
 mod tests {
-    use enfilade_core::testing::TestClock;
+    use enfilade_meta::testing::TestClock;
 
     use super::*;
 

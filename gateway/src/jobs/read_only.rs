@@ -1,7 +1,7 @@
 //! Refuses writes to a bucket that an import or a recovery has not finished filling.
 
-use enfilade_core::api::document::{DocumentKey, Documents};
-use enfilade_core::api::root::Bucket;
+use enfilade_meta::api::document::{DocumentKey, Documents};
+use enfilade_meta::api::root::Bucket;
 
 use super::{JobSpec, READ_ONLY, catalog};
 

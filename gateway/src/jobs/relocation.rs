@@ -1,9 +1,9 @@
 //! Writes the stored bytes of a version to new blobs: for the jobs that move or copy it.
 
 use bytes::Bytes;
-use enfilade_core::api::key::ObjectKey;
-use enfilade_core::api::query::PartsQuery;
-use enfilade_core::api::record::Blob;
+use enfilade_meta::api::key::ObjectKey;
+use enfilade_meta::api::query::PartsQuery;
+use enfilade_meta::api::record::Blob;
 use enfilade_placement::{UploadId, VolumeKind};
 use enfilade_storage_node::api::Owner;
 use futures::{StreamExt as _, TryStreamExt as _};

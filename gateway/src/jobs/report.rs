@@ -1,11 +1,11 @@
 //! Descriptions of jobs for operators.
 
-use enfilade_core::api::MetadataClient;
-use enfilade_core::api::document::Documents;
-use enfilade_core::api::error::MetadataError;
-use enfilade_core::api::residency::RemoteId;
-use enfilade_core::api::root::RootView;
-use enfilade_core::api::work::{JobId, Queue, Task, WorkStatus};
+use enfilade_meta::api::MetadataClient;
+use enfilade_meta::api::document::Documents;
+use enfilade_meta::api::error::MetadataError;
+use enfilade_meta::api::residency::RemoteId;
+use enfilade_meta::api::root::RootView;
+use enfilade_meta::api::work::{JobId, Queue, Task, WorkStatus};
 use serde::{Deserialize, Serialize};
 
 use super::aside::Aside;

@@ -7,10 +7,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use enfilade_core::api::MetadataClient;
-use enfilade_core::api::class::ClassCatalog;
-use enfilade_core::api::error::MetadataError;
-use enfilade_core::api::root::RootView;
+use enfilade_meta::api::MetadataClient;
+use enfilade_meta::api::class::ClassCatalog;
+use enfilade_meta::api::error::MetadataError;
+use enfilade_meta::api::root::RootView;
 use enfilade_placement::choose::FILL_LIMIT_PERCENT;
 use enfilade_placement::units::ByteSize;
 use enfilade_placement::{PoolId, VolumeKind};

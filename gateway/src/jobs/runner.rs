@@ -5,10 +5,10 @@ use std::mem::take;
 use std::sync::Arc;
 use std::time::Duration;
 
-use enfilade_core::api::document::Documents;
-use enfilade_core::api::root::RootView;
-use enfilade_core::api::work::{JobId, Task, TaskOp};
-use enfilade_core::workers::Supervisor;
+use enfilade_meta::api::document::Documents;
+use enfilade_meta::api::root::RootView;
+use enfilade_meta::api::work::{JobId, Task, TaskOp};
+use enfilade_meta::workers::Supervisor;
 use tokio::task::{self, JoinSet};
 use tokio_util::sync::CancellationToken;
 

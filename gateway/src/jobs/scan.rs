@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use enfilade_core::api::root::Bucket;
-use enfilade_core::api::work::{ScanCursor, ScanPage, ScanQuery, ScannedVersion};
-use enfilade_core::env;
+use enfilade_meta::api::root::Bucket;
+use enfilade_meta::api::work::{ScanCursor, ScanPage, ScanQuery, ScannedVersion};
+use enfilade_meta::env;
 use enfilade_placement::BucketId;
 use parking_lot::Mutex;
 

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use enfilade_core::api::command::GroupTime;
-use enfilade_core::api::work::{JobId, Queue, Task, WorkStatus};
+use enfilade_meta::api::command::GroupTime;
+use enfilade_meta::api::work::{JobId, Queue, Task, WorkStatus};
 use enfilade_placement::PartitionId;
 
 use super::aside::{Aside, first_untried};

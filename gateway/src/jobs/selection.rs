@@ -7,8 +7,8 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use enfilade_core::api::search::{Condition, Filter};
-use enfilade_core::api::work::ScannedVersion;
+use enfilade_meta::api::search::{Condition, Filter};
+use enfilade_meta::api::work::ScannedVersion;
 use enfilade_placement::Stamp;
 use parking_lot::Mutex;
 use sha2::{Digest as _, Sha256};

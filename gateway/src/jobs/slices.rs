@@ -3,8 +3,8 @@
 //! A slice is a task row of its own, with a cursor and an end. The job's own row moves its cursor
 //! past the slices only after all exist, so an interrupted division repeats work but misses none.
 
-use enfilade_core::api::level::Level;
-use enfilade_core::api::work::{JobId, ScanCursor, Task, TaskOp, WorkStatus};
+use enfilade_meta::api::level::Level;
+use enfilade_meta::api::work::{JobId, ScanCursor, Task, TaskOp, WorkStatus};
 
 use super::state::TaskState;
 use super::task::{LEASE, Lease};

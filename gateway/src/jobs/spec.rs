@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use enfilade_core::api::document::Documents;
-use enfilade_core::api::residency::RemoteId;
-use enfilade_core::api::root::RootView;
-use enfilade_core::api::search::Condition;
-use enfilade_core::api::work::{JobId, Queue};
+use enfilade_meta::api::document::Documents;
+use enfilade_meta::api::residency::RemoteId;
+use enfilade_meta::api::root::RootView;
+use enfilade_meta::api::search::Condition;
+use enfilade_meta::api::work::{JobId, Queue};
 use enfilade_placement::{BucketId, VolumeId};
 use serde::{Deserialize, Serialize};
 

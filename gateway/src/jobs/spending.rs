@@ -8,8 +8,8 @@
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use enfilade_core::api::level::Level;
-use enfilade_core::api::residency::RemoteId;
+use enfilade_meta::api::level::Level;
+use enfilade_meta::api::residency::RemoteId;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 

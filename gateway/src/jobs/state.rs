@@ -4,7 +4,7 @@ use std::fmt::Display;
 use std::time::Duration;
 
 use bytes::Bytes;
-use enfilade_core::api::work::{ScanCursor, TASK_STATE_MAX, Task};
+use enfilade_meta::api::work::{ScanCursor, TASK_STATE_MAX, Task};
 use serde::{Deserialize, Serialize};
 
 use super::aside::Aside;

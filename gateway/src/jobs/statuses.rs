@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use enfilade_core::api::Result;
-use enfilade_core::api::work::{WorkClient, WorkStatus};
+use enfilade_meta::api::Result;
+use enfilade_meta::api::work::{WorkClient, WorkStatus};
 
 /// After a change, every round reads all partitions for this long. That finds new entries sooner
 /// than their leaders report them.
@@ -90,14 +90,14 @@ impl Statuses {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use enfilade_core::api::MetadataClient;
-    use enfilade_core::api::command::{Conditions, KeyOp, NewObject, WriteRequest};
-    use enfilade_core::api::key::RowPrefix;
-    use enfilade_core::api::memory::MemoryMetadata;
-    use enfilade_core::api::record::{Attributes, Blob, Place};
-    use enfilade_core::api::root::{BootstrapParams, RootCommand};
-    use enfilade_core::api::work::{Message, Queue};
-    use enfilade_core::env::Env;
+    use enfilade_meta::api::MetadataClient;
+    use enfilade_meta::api::command::{Conditions, KeyOp, NewObject, WriteRequest};
+    use enfilade_meta::api::key::RowPrefix;
+    use enfilade_meta::api::memory::MemoryMetadata;
+    use enfilade_meta::api::record::{Attributes, Blob, Place};
+    use enfilade_meta::api::root::{BootstrapParams, RootCommand};
+    use enfilade_meta::api::work::{Message, Queue};
+    use enfilade_meta::env::Env;
     use enfilade_placement::{BlobId, BucketId, ClusterId, EnclosureId, Profile, RequestId};
 
     use super::*;

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use enfilade_core::api::class::ClassCatalog;
-use enfilade_core::api::command::{KeyOp, Outcome, Refusal};
-use enfilade_core::api::key::{ObjectKey, RowPrefix};
-use enfilade_core::api::level::Level;
-use enfilade_core::api::root::{Bucket, RootCommand, RootRefusal};
-use enfilade_core::api::work::{JobId, Queue, ScanCursor, TaskOp};
+use enfilade_meta::api::class::ClassCatalog;
+use enfilade_meta::api::command::{KeyOp, Outcome, Refusal};
+use enfilade_meta::api::key::{ObjectKey, RowPrefix};
+use enfilade_meta::api::level::Level;
+use enfilade_meta::api::root::{Bucket, RootCommand, RootRefusal};
+use enfilade_meta::api::work::{JobId, Queue, ScanCursor, TaskOp};
 use enfilade_placement::{BucketId, PartitionId, RequestId};
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;

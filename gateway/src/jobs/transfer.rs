@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use enfilade_core::api::residency::RemoteId;
+use enfilade_meta::api::residency::RemoteId;
 use enfilade_remote::RemoteFailure;
 use futures::future::BoxFuture;
 use tokio::task::JoinSet;

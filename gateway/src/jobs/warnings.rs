@@ -1,11 +1,11 @@
 //! Warnings about jobs that are unlikely to do what their operator expects.
 
-use enfilade_core::api::MetadataClient;
-use enfilade_core::api::class::{BucketStorage, ClassCatalog};
-use enfilade_core::api::document::Documents;
-use enfilade_core::api::error::MetadataError;
-use enfilade_core::api::root::RootView;
-use enfilade_core::api::search::Filter;
+use enfilade_meta::api::MetadataClient;
+use enfilade_meta::api::class::{BucketStorage, ClassCatalog};
+use enfilade_meta::api::document::Documents;
+use enfilade_meta::api::error::MetadataError;
+use enfilade_meta::api::root::RootView;
+use enfilade_meta::api::search::Filter;
 use enfilade_placement::BucketId;
 use enfilade_placement::units::ByteSize;
 

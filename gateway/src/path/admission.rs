@@ -8,7 +8,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use enfilade_core::env::Clock;
+use enfilade_meta::env::Clock;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::within;
@@ -61,7 +61,7 @@ pub(super) async fn wait_in_turn<T>(
 
 #[cfg(test)]
 mod tests {
-    use enfilade_core::env::Env;
+    use enfilade_meta::env::Env;
     use futures::{FutureExt, poll};
 
     use super::*;

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use enfilade_core::env::Clock;
+use enfilade_meta::env::Clock;
 use parking_lot::Mutex;
 use prometheus::IntGauge;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -275,7 +275,7 @@ fn count(bytes: usize) -> i64 {
 
 #[cfg(test)]
 mod tests {
-    use enfilade_core::env::Env;
+    use enfilade_meta::env::Env;
     use futures::future::join_all;
 
     use super::*;

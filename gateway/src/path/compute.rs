@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use enfilade_core::env;
+use enfilade_meta::env;
 use tokio::sync::Semaphore;
 use tokio::task::JoinHandle;
 

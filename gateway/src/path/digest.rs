@@ -8,7 +8,7 @@ pub mod lanes;
 pub(crate) mod sha;
 
 use aws_lc_rs::digest::{Context, SHA1_FOR_LEGACY_USE_ONLY, SHA256};
-use enfilade_core::api::record::ChecksumAlgorithm;
+use enfilade_meta::api::record::ChecksumAlgorithm;
 use sha1::Sha1;
 use sha2::{Digest as _, Sha256};
 

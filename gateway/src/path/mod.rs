@@ -35,12 +35,12 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use enfilade_core::api::MetadataClient;
-use enfilade_core::api::key::ObjectKey;
-use enfilade_core::api::record::{Blob, Content};
-use enfilade_core::api::root::RootView;
-use enfilade_core::env::{Clock, Env};
-use enfilade_core::workers::Supervisor;
+use enfilade_meta::api::MetadataClient;
+use enfilade_meta::api::key::ObjectKey;
+use enfilade_meta::api::record::{Blob, Content};
+use enfilade_meta::api::root::RootView;
+use enfilade_meta::env::{Clock, Env};
+use enfilade_meta::workers::Supervisor;
 use enfilade_placement::BlobId;
 use enfilade_placement::{DriveId, Generation, Volume, VolumeId, VolumeKind};
 use enfilade_query::select::Request;

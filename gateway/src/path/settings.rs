@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use enfilade_core::api::watch::VIEW_LEASE;
+use enfilade_meta::api::watch::VIEW_LEASE;
 use enfilade_placement::Profile;
 
 use crate::path::{SEALING_MEMORY, SHARED_CHUNKS, SLOW_UPLOAD_MEMORY};

@@ -1,10 +1,10 @@
 //! The inputs, outputs and errors of the data path.
 
 use bytes::Bytes;
-use enfilade_core::api::error::MetadataError;
-use enfilade_core::api::query::FetchedObject;
-use enfilade_core::api::record::{Blob, ChecksumAlgorithm, Content};
 use enfilade_crypto::frame::Sealer;
+use enfilade_meta::api::error::MetadataError;
+use enfilade_meta::api::query::FetchedObject;
+use enfilade_meta::api::record::{Blob, ChecksumAlgorithm, Content};
 use enfilade_placement::Stamp;
 use enfilade_storage_node::api::Owner;
 use futures::stream::BoxStream;

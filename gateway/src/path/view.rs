@@ -11,16 +11,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
-use enfilade_core::api::MetadataClient;
-use enfilade_core::api::class::ClassCatalog;
-use enfilade_core::api::document::Documents;
-use enfilade_core::api::error::MetadataError;
-use enfilade_core::api::level::Level;
-use enfilade_core::api::root::{Bucket, RootView};
-use enfilade_core::api::watch::LeaseHolder;
-use enfilade_core::client::documents::DocumentCache;
-use enfilade_core::env::Env;
-use enfilade_core::workers::Supervisor;
+use enfilade_meta::api::MetadataClient;
+use enfilade_meta::api::class::ClassCatalog;
+use enfilade_meta::api::document::Documents;
+use enfilade_meta::api::error::MetadataError;
+use enfilade_meta::api::level::Level;
+use enfilade_meta::api::root::{Bucket, RootView};
+use enfilade_meta::api::watch::LeaseHolder;
+use enfilade_meta::client::documents::DocumentCache;
+use enfilade_meta::env::Env;
+use enfilade_meta::workers::Supervisor;
 use enfilade_placement::{BucketId, Epoch, GatewayId, Volume, VolumeId, VolumeState};
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -333,9 +333,9 @@ impl VolumeCache {
 mod tests {
     use super::*;
     use crate::path::tests::{Cluster, profile};
-    use enfilade_core::api::document::{DocumentEdit, DocumentKey};
-    use enfilade_core::api::root::RootCommand;
-    use enfilade_core::testing::eventually;
+    use enfilade_meta::api::document::{DocumentEdit, DocumentKey};
+    use enfilade_meta::api::root::RootCommand;
+    use enfilade_meta::testing::eventually;
     use enfilade_placement::Profile;
 
     fn volume(id: u64, epoch: u64) -> Arc<Volume> {
@@ -371,7 +371,7 @@ mod tests {
                 owner: String::new(),
                 created_ms: 0,
                 revision: 1,
-                versioning: enfilade_core::api::command::Versioning::Off,
+                versioning: enfilade_meta::api::command::Versioning::Off,
                 deleting: false,
                 etag: Default::default(),
                 pending: None,

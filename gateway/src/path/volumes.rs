@@ -17,9 +17,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use arc_swap::{ArcSwap, Guard};
-use enfilade_core::api::root::{RootCommand, RootView};
-use enfilade_core::api::{MetadataClient, space};
-use enfilade_core::env::Env;
+use enfilade_meta::api::root::{RootCommand, RootView};
+use enfilade_meta::api::{MetadataClient, space};
+use enfilade_meta::env::Env;
 use enfilade_placement::{
     DriveId, DriveState, Generation, Profile, RequestId, Volume, VolumeId, VolumeKind, VolumeState,
 };
@@ -382,7 +382,7 @@ impl<T: Copy + Eq + Hash + Ord> ExclusionList<T> {
 
 #[cfg(test)]
 mod tests {
-    use enfilade_core::testing::fast_forward;
+    use enfilade_meta::testing::fast_forward;
 
     use super::*;
     use crate::path::tests::{Cluster, profile};

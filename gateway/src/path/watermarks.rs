@@ -1,9 +1,9 @@
 //! The watermarks, the state of spilling, and the fill level that they refer to.
 
-use enfilade_core::api::document::{DocumentEdit, DocumentKey, Documents, SPACE_SHORTAGE};
-use enfilade_core::api::heartbeat::DriveReport;
-use enfilade_core::api::residency::RemoteId;
-use enfilade_core::api::root::RootView;
+use enfilade_meta::api::document::{DocumentEdit, DocumentKey, Documents, SPACE_SHORTAGE};
+use enfilade_meta::api::heartbeat::DriveReport;
+use enfilade_meta::api::residency::RemoteId;
+use enfilade_meta::api::root::RootView;
 use enfilade_placement::EnclosureState;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -186,8 +186,8 @@ pub const WATERMARKS: &str = "watermarks";
 mod tests {
     use std::time::Duration;
 
-    use enfilade_core::api::heartbeat::DriveHeartbeat;
-    use enfilade_core::api::moves::Subject;
+    use enfilade_meta::api::heartbeat::DriveHeartbeat;
+    use enfilade_meta::api::moves::Subject;
     use enfilade_placement::{Drive, sample};
 
     use super::*;

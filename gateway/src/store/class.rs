@@ -1,11 +1,11 @@
 //! Chooses the storage class of a write, and with it the volumes and the compression.
 
-use enfilade_core::api::class::{BucketStorage, Class, Compression, STANDARD};
-use enfilade_core::api::command::KeyOp;
-use enfilade_core::api::document::Documents;
-use enfilade_core::api::extension::{Extensions, StoredClass};
-use enfilade_core::api::record::Place;
-use enfilade_core::api::root::Bucket;
+use enfilade_meta::api::class::{BucketStorage, Class, Compression, STANDARD};
+use enfilade_meta::api::command::KeyOp;
+use enfilade_meta::api::document::Documents;
+use enfilade_meta::api::extension::{Extensions, StoredClass};
+use enfilade_meta::api::record::Place;
+use enfilade_meta::api::root::Bucket;
 use enfilade_placement::VolumeKind;
 
 use crate::store::Store;

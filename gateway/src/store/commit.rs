@@ -1,10 +1,10 @@
 //! The one way in which a gateway changes a key (PROTOCOLS 2).
 
-use enfilade_core::api::command::{KeyOp, Outcome, Refusal, Versioning, WriteRequest};
-use enfilade_core::api::extension::Amendment;
-use enfilade_core::api::record::ObjectRecord;
-use enfilade_core::api::root::Bucket;
-use enfilade_core::api::work::JobId;
+use enfilade_meta::api::command::{KeyOp, Outcome, Refusal, Versioning, WriteRequest};
+use enfilade_meta::api::extension::Amendment;
+use enfilade_meta::api::record::ObjectRecord;
+use enfilade_meta::api::root::Bucket;
+use enfilade_meta::api::work::JobId;
 use enfilade_placement::RequestId;
 
 use super::quota::{self, Addition};

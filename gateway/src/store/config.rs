@@ -4,8 +4,8 @@ use std::any::{Any, TypeId};
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use enfilade_core::api::document::{DocumentKey, Documents};
-use enfilade_core::api::root::Bucket;
+use enfilade_meta::api::document::{DocumentKey, Documents};
+use enfilade_meta::api::root::Bucket;
 use parking_lot::RwLock;
 
 use crate::store::{Store, StoreError, StoreResult};
@@ -95,7 +95,7 @@ impl Store {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use enfilade_core::api::document::Document;
+    use enfilade_meta::api::document::Document;
     use enfilade_placement::BucketId;
 
     use super::*;

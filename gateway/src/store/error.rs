@@ -1,6 +1,6 @@
 //! The errors of the store. `front` maps them to S3 errors, and `jobs` to the next step of a job.
 
-use enfilade_core::api::error::MetadataError;
+use enfilade_meta::api::error::MetadataError;
 
 use super::kms::KmsError;
 use super::targets::Obstacle;

@@ -3,10 +3,10 @@
 use std::net::IpAddr;
 
 use bytes::Bytes;
-use enfilade_core::api::command::Versioning;
-use enfilade_core::api::record::VersionKind;
-use enfilade_core::api::root::Bucket;
-use enfilade_core::api::work::VersionSummary;
+use enfilade_meta::api::command::Versioning;
+use enfilade_meta::api::record::VersionKind;
+use enfilade_meta::api::root::Bucket;
+use enfilade_meta::api::work::VersionSummary;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 

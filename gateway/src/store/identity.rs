@@ -10,12 +10,12 @@ use std::sync::Arc;
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use enfilade_core::api::document::{DocumentKey, Documents, Scope};
-use enfilade_core::api::snapshots::Snapshots;
 use enfilade_crypto::tls::http::proxy::Proxy;
 use enfilade_crypto::{CryptoError, Keyring};
 use enfilade_iam::directory::{KEY_LIMITS, KINDS};
 use enfilade_iam::{Caller, Directory, Session, SessionError, SessionSource, secret_context};
+use enfilade_meta::api::document::{DocumentKey, Documents, Scope};
+use enfilade_meta::api::snapshots::Snapshots;
 use parking_lot::RwLock;
 use sha2::{Digest, Sha256};
 use subtle::ConstantTimeEq;
@@ -382,11 +382,11 @@ fn is_declared(documents: &Documents, id: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use enfilade_core::api::document::DocumentEdit;
-    use enfilade_core::client::documents::DocumentCache;
-    use enfilade_core::env::Env;
     use enfilade_iam::User;
     use enfilade_iam::directory::USER;
+    use enfilade_meta::api::document::DocumentEdit;
+    use enfilade_meta::client::documents::DocumentCache;
+    use enfilade_meta::env::Env;
 
     use super::*;
     use crate::path::tests::{Cluster, profile};

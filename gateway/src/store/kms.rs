@@ -10,10 +10,10 @@ mod vault;
 
 use std::sync::Arc;
 
-use enfilade_core::api::document::{DocumentKey, Documents};
-use enfilade_core::api::extension::{Encryption, KeySource};
-use enfilade_core::env::Clock;
 use enfilade_crypto::{CryptoError, DataKey, Keyring};
+use enfilade_meta::api::document::{DocumentKey, Documents};
+use enfilade_meta::api::extension::{Encryption, KeySource};
+use enfilade_meta::env::Clock;
 
 use vault::Vault;
 pub use vault::VaultSettings;

@@ -28,8 +28,8 @@ mod waiter;
 
 use std::sync::Arc;
 
-use enfilade_core::api::MetadataClient;
-use enfilade_core::env::Env;
+use enfilade_meta::api::MetadataClient;
+use enfilade_meta::env::Env;
 use enfilade_placement::RequestId;
 
 pub(crate) use self::commit::{AMENDMENTS_MAX, Fence, Write};

@@ -4,10 +4,10 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use enfilade_core::api::document::{DocumentEdit, DocumentKey, Documents, NAS_ATTACHMENT};
-use enfilade_core::api::residency::RemoteId;
-use enfilade_core::api::root::Bucket;
-use enfilade_core::api::work::{Message, Queue};
+use enfilade_meta::api::document::{DocumentEdit, DocumentKey, Documents, NAS_ATTACHMENT};
+use enfilade_meta::api::residency::RemoteId;
+use enfilade_meta::api::root::Bucket;
+use enfilade_meta::api::work::{Message, Queue};
 use enfilade_placement::BucketId;
 use serde::{Deserialize, Serialize};
 

@@ -3,13 +3,13 @@
 use std::net::IpAddr;
 
 use bytes::Bytes;
-use enfilade_core::api::class::BucketStorage;
-use enfilade_core::api::command::{Position, Versioning};
-use enfilade_core::api::extension::{Amendment, Extensions};
-use enfilade_core::api::record::ObjectRecord;
-use enfilade_core::api::residency::{RemoteId, ReplicationState, Restore};
-use enfilade_core::api::root::Bucket;
-use enfilade_core::api::work::{Message, Queue};
+use enfilade_meta::api::class::BucketStorage;
+use enfilade_meta::api::command::{Position, Versioning};
+use enfilade_meta::api::extension::{Amendment, Extensions};
+use enfilade_meta::api::record::ObjectRecord;
+use enfilade_meta::api::residency::{RemoteId, ReplicationState, Restore};
+use enfilade_meta::api::root::Bucket;
+use enfilade_meta::api::work::{Message, Queue};
 
 use super::class::is_chosen;
 use super::event::{Event, TRANSITION};

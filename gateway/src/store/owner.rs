@@ -1,7 +1,7 @@
 //! The account that owns a bucket, as the root state records it.
 
-use enfilade_core::api::root::Bucket;
 use enfilade_iam::ROOT_ACCOUNT;
+use enfilade_meta::api::root::Bucket;
 
 const ACCOUNT_PREFIX: &str = "account:";
 

@@ -1,6 +1,6 @@
 //! The bucket or user to which a quota or a QoS policy applies.
 
-use enfilade_core::api::document::{Document, DocumentKey, Documents};
+use enfilade_meta::api::document::{Document, DocumentKey, Documents};
 use enfilade_placement::BucketId;
 
 /// The kind of quota documents.

@@ -8,10 +8,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use enfilade_core::api::document::{DocumentEdit, DocumentKey, SPACE_WANTED};
-use enfilade_core::api::level::Level;
-use enfilade_core::api::record::{Blob, Place};
-use enfilade_core::api::root::{RootCommand, RootView};
+use enfilade_meta::api::document::{DocumentEdit, DocumentKey, SPACE_WANTED};
+use enfilade_meta::api::level::Level;
+use enfilade_meta::api::record::{Blob, Place};
+use enfilade_meta::api::root::{RootCommand, RootView};
 use enfilade_placement::choose::{FILL_LIMIT_PERCENT, is_below_fill_limit};
 use enfilade_placement::tolerance::Tolerance;
 use enfilade_placement::{Volume, VolumeKind, VolumeState};

@@ -1,7 +1,7 @@
 //! The failures that a class survives on complete hardware.
 
-use enfilade_core::api::class::ClassCatalog;
-use enfilade_core::api::root::RootView;
+use enfilade_meta::api::class::ClassCatalog;
+use enfilade_meta::api::root::RootView;
 use enfilade_placement::VolumeKind;
 use enfilade_placement::choose::{Fill, choose};
 use enfilade_placement::tolerance::Tolerance;

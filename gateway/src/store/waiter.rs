@@ -8,9 +8,9 @@
 
 use std::sync::Arc;
 
-use enfilade_core::api::IsAbandoned;
-use enfilade_core::bugs::Bug;
-use enfilade_core::connections::{Activity, Call};
+use enfilade_meta::api::IsAbandoned;
+use enfilade_meta::bugs::Bug;
+use enfilade_meta::connections::{Activity, Call};
 
 /// The client that waits for a request. The default is one that never leaves.
 #[derive(Clone, Default)]

@@ -5,14 +5,14 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use enfilade_core::api::command::{KeyOp, Position, Refusal, Versioning};
-use enfilade_core::api::document::DocumentKey;
-use enfilade_core::api::key::ObjectKey;
-use enfilade_core::api::query::{ListedUpload, PAGE_MAX, UploadsQuery};
-use enfilade_core::api::record::ObjectRecord;
-use enfilade_core::api::root::Bucket;
-use enfilade_core::api::work::ScannedVersion;
-use enfilade_core::bugs::Bug;
+use enfilade_meta::api::command::{KeyOp, Position, Refusal, Versioning};
+use enfilade_meta::api::document::DocumentKey;
+use enfilade_meta::api::key::ObjectKey;
+use enfilade_meta::api::query::{ListedUpload, PAGE_MAX, UploadsQuery};
+use enfilade_meta::api::record::ObjectRecord;
+use enfilade_meta::api::root::Bucket;
+use enfilade_meta::api::work::ScannedVersion;
+use enfilade_meta::bugs::Bug;
 use enfilade_placement::{BucketId, Stamp};
 use parking_lot::Mutex;
 

@@ -5,9 +5,9 @@
 
 use std::time::Duration;
 
-use enfilade_core::api::document::Documents;
-use enfilade_core::api::residency::RemoteId;
-use enfilade_core::api::work::{Item, OutboxEntry, Queue, TaskOp};
+use enfilade_meta::api::document::Documents;
+use enfilade_meta::api::residency::RemoteId;
+use enfilade_meta::api::work::{Item, OutboxEntry, Queue, TaskOp};
 use enfilade_remote::RemoteFailure;
 
 use crate::jobs::{DynHandler, Handler, JobError, JobSpec, TaskContext};

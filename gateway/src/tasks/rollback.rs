@@ -6,13 +6,13 @@
 
 mod copy;
 
-use enfilade_core::api::command::{Conditions, ETags, KeyOp, Refusal, Versioning};
-use enfilade_core::api::document::{DocumentKey, Documents};
-use enfilade_core::api::key::ObjectKey;
-use enfilade_core::api::query::{FetchedObject, VersionsQuery};
-use enfilade_core::api::record::{ObjectRecord, VersionKind};
-use enfilade_core::api::root::Bucket;
-use enfilade_core::api::work::ScannedVersion;
+use enfilade_meta::api::command::{Conditions, ETags, KeyOp, Refusal, Versioning};
+use enfilade_meta::api::document::{DocumentKey, Documents};
+use enfilade_meta::api::key::ObjectKey;
+use enfilade_meta::api::query::{FetchedObject, VersionsQuery};
+use enfilade_meta::api::record::{ObjectRecord, VersionKind};
+use enfilade_meta::api::root::Bucket;
+use enfilade_meta::api::work::ScannedVersion;
 use enfilade_placement::{BucketId, Stamp};
 
 use crate::jobs::{self, DynHandler, Handler, JobError, JobSpec, TaskContext};

@@ -1,8 +1,8 @@
 //! Accounts: their buckets, and owner IDs across upgrades and renames.
 
-use enfilade_core::api::level::Level;
-use enfilade_core::api::root::RootCommand;
 use enfilade_iam::ROOT_ACCOUNT;
+use enfilade_meta::api::level::Level;
+use enfilade_meta::api::root::RootCommand;
 
 use crate::policies::{put_policy, statement};
 use crate::support::client::{ACCESS_KEY, call};

@@ -3,10 +3,10 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use enfilade_core::api::MetadataClient;
-use enfilade_core::api::class::{BucketStorage, Compression};
-use enfilade_core::api::key::ObjectKey;
-use enfilade_core::api::record::{Layout, ObjectRecord, Place};
+use enfilade_meta::api::MetadataClient;
+use enfilade_meta::api::class::{BucketStorage, Compression};
+use enfilade_meta::api::key::ObjectKey;
+use enfilade_meta::api::record::{Layout, ObjectRecord, Place};
 use md5::{Digest, Md5};
 use s3s::crypto::{Checksum, Crc32, Crc64Nvme};
 

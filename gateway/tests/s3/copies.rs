@@ -2,9 +2,9 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use enfilade_core::api::MetadataClient;
-use enfilade_core::api::command::Refusal;
-use enfilade_core::testing::Turn;
+use enfilade_meta::api::MetadataClient;
+use enfilade_meta::api::command::Refusal;
+use enfilade_meta::testing::Turn;
 use enfilade_placement::RequestId;
 use s3s::crypto::{Checksum, Sha256};
 

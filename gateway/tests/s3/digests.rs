@@ -3,8 +3,8 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use crc_fast::CrcAlgorithm;
-use enfilade_core::api::MetadataClient;
-use enfilade_core::api::root::{EtagKind, RootCommand};
+use enfilade_meta::api::MetadataClient;
+use enfilade_meta::api::root::{EtagKind, RootCommand};
 use enfilade_placement::RequestId;
 use sha2::Digest;
 

@@ -5,17 +5,17 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use enfilade_core::api::command::PartitionCommand;
-use enfilade_core::api::extracted::{Extracted, FieldValue};
-use enfilade_core::api::work::{JobId, Queue, TaskOp};
-use enfilade_core::call::{Answer, Call as MetadataCall, WorkAnswer};
-use enfilade_core::env::Env;
-use enfilade_core::testing::{FaultyMetadata, Turn, until};
 use enfilade_formats::{Limits, Sandbox};
 use enfilade_gateway::extraction::{Change, Extractor};
 use enfilade_gateway::jobs::{
     self, Control, JobError, JobReport, JobRunner, JobSpec, JobState, MoveAction,
 };
+use enfilade_meta::api::command::PartitionCommand;
+use enfilade_meta::api::extracted::{Extracted, FieldValue};
+use enfilade_meta::api::work::{JobId, Queue, TaskOp};
+use enfilade_meta::call::{Answer, Call as MetadataCall, WorkAnswer};
+use enfilade_meta::env::Env;
+use enfilade_meta::testing::{FaultyMetadata, Turn, until};
 use tokio::sync::Barrier;
 
 use crate::encryption::fixture::{MODES, Mode, Upload, noise};

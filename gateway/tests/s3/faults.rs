@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use enfilade_core::testing::eventually;
+use enfilade_meta::testing::eventually;
 use http_body_util::BodyExt;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use enfilade_core::api::document::DocumentEdit;
-use enfilade_core::api::qos::{BANDWIDTH_MIN, QosPolicy};
-use enfilade_core::testing::eventually;
 use enfilade_gateway::subject::{QOS, Subject};
+use enfilade_meta::api::document::DocumentEdit;
+use enfilade_meta::api::qos::{BANDWIDTH_MIN, QosPolicy};
+use enfilade_meta::testing::eventually;
 use futures::future::join_all;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;

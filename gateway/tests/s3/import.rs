@@ -5,16 +5,16 @@ mod proofs;
 
 use std::time::Duration;
 
-use enfilade_core::api::MetadataClient;
-use enfilade_core::api::class::Compression;
-use enfilade_core::api::key::ObjectKey;
-use enfilade_core::api::residency::RemoteId;
-use enfilade_core::api::work::JobId;
-use enfilade_core::client::documents::DocumentCache;
-use enfilade_core::env::Env;
 use enfilade_gateway::import::{self, ImportOptions};
 use enfilade_gateway::jobs::{self, JobError, JobReport, JobSpec, JobState, MoveAction};
 use enfilade_gateway::kms::KEY_KIND;
+use enfilade_meta::api::MetadataClient;
+use enfilade_meta::api::class::Compression;
+use enfilade_meta::api::key::ObjectKey;
+use enfilade_meta::api::residency::RemoteId;
+use enfilade_meta::api::work::JobId;
+use enfilade_meta::client::documents::DocumentCache;
+use enfilade_meta::env::Env;
 
 use crate::encryption::fixture::{FRAME, Mode, SSE, noise};
 use crate::support::classes::kinds_of;

@@ -3,9 +3,9 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use enfilade_core::api::error::MetadataError;
-use enfilade_core::api::watch::VIEW_LEASE;
-use enfilade_core::call::Call as MetadataCall;
+use enfilade_meta::api::error::MetadataError;
+use enfilade_meta::api::watch::VIEW_LEASE;
+use enfilade_meta::call::Call as MetadataCall;
 use tokio::time::Instant;
 
 use crate::support::client::call;

@@ -4,18 +4,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use enfilade_core::api::MetadataClient;
-use enfilade_core::api::command::KeyOp;
-use enfilade_core::api::document::DocumentEdit;
-use enfilade_core::api::extension::{Amendment, NewContent};
-use enfilade_core::api::heartbeat::{DriveHeartbeat, Heartbeat};
-use enfilade_core::api::key::ObjectKey;
-use enfilade_core::api::record::{Blob, Layout, Place};
-use enfilade_core::api::root::RootCommand;
-use enfilade_core::env::Env;
-use enfilade_core::testing::Turn;
 use enfilade_gateway::inline::{self, MOVED_MIN};
 use enfilade_gateway::jobs::{self, JobReport, JobSpec, JobState};
+use enfilade_meta::api::MetadataClient;
+use enfilade_meta::api::command::KeyOp;
+use enfilade_meta::api::document::DocumentEdit;
+use enfilade_meta::api::extension::{Amendment, NewContent};
+use enfilade_meta::api::heartbeat::{DriveHeartbeat, Heartbeat};
+use enfilade_meta::api::key::ObjectKey;
+use enfilade_meta::api::record::{Blob, Layout, Place};
+use enfilade_meta::api::root::RootCommand;
+use enfilade_meta::env::Env;
+use enfilade_meta::testing::Turn;
 use enfilade_placement::{BlobId, RequestId};
 use tokio::sync::Barrier;
 

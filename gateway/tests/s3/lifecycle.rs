@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use enfilade_core::api::error::MetadataError;
-use enfilade_core::api::root::RootCommand;
-use enfilade_core::api::work::JobId;
-use enfilade_core::testing::{Turn, until};
 use enfilade_gateway::jobs::{self, JobReport, JobSpec};
+use enfilade_meta::api::error::MetadataError;
+use enfilade_meta::api::root::RootCommand;
+use enfilade_meta::api::work::JobId;
+use enfilade_meta::testing::{Turn, until};
 
 use crate::jobs::{add_tier, split};
 use crate::support::client::{Call, Client, call};

@@ -1,6 +1,6 @@
 //! Listings through the whole stack.
 
-use enfilade_core::call::{Answer as MetadataAnswer, Call as MetadataCall};
+use enfilade_meta::call::{Answer as MetadataAnswer, Call as MetadataCall};
 
 use crate::support::client::{Answer, Client, call};
 use crate::support::cluster::Cluster;

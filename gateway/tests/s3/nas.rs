@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use enfilade_core::api::MetadataClient as _;
-use enfilade_core::api::root::RootCommand;
-use enfilade_core::api::work::Queue;
 use enfilade_gateway::nas::{Volume, Volumes};
 use enfilade_gateway::subject::Subject;
 use enfilade_iam::ROOT_ACCOUNT;
+use enfilade_meta::api::MetadataClient as _;
+use enfilade_meta::api::root::RootCommand;
+use enfilade_meta::api::work::Queue;
 
 use crate::lifecycle::{NONCURRENT, PAST, listed, pass, rules, shorten_day, versioned};
 use crate::support::client::call;

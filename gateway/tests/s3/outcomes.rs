@@ -1,9 +1,9 @@
 //! What clients hear when the metadata service fails or refuses.
 
-use enfilade_core::api::MetadataClient;
-use enfilade_core::api::command::{KeyOp, KeyReply, Refusal, WriteRequest};
-use enfilade_core::api::error::MetadataError;
-use enfilade_core::testing::Turn;
+use enfilade_meta::api::MetadataClient;
+use enfilade_meta::api::command::{KeyOp, KeyReply, Refusal, WriteRequest};
+use enfilade_meta::api::error::MetadataError;
+use enfilade_meta::testing::Turn;
 
 use crate::support::client::call;
 use crate::support::cluster::Cluster;

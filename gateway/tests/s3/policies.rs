@@ -1,7 +1,7 @@
 //! Identity and bucket policies, their condition keys, and anonymous access.
 
-use enfilade_core::api::level::Level;
-use enfilade_core::call::Call as MetadataCall;
+use enfilade_meta::api::level::Level;
+use enfilade_meta::call::Call as MetadataCall;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

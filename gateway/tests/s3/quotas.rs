@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use enfilade_core::api::MetadataClient;
-use enfilade_core::api::document::DocumentEdit;
-use enfilade_core::call::Call as MetadataCall;
-use enfilade_core::testing::Turn;
 use enfilade_gateway::quota::Quota;
 use enfilade_gateway::subject::{QUOTA, Subject};
+use enfilade_meta::api::MetadataClient;
+use enfilade_meta::api::document::DocumentEdit;
+use enfilade_meta::call::Call as MetadataCall;
+use enfilade_meta::testing::Turn;
 use enfilade_placement::BucketId;
 use futures::future::join_all;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

@@ -8,14 +8,14 @@ mod tags;
 
 use std::time::Duration;
 
-use enfilade_core::api::MetadataClient as _;
-use enfilade_core::api::class::Compression;
-use enfilade_core::api::command::{KeyOp, WriteRequest};
-use enfilade_core::api::extension::{Amendment, Extension};
-use enfilade_core::api::key::ObjectKey;
-use enfilade_core::api::residency::RemoteId;
-use enfilade_core::api::work::Queue;
 use enfilade_gateway::jobs::{JobReport, JobSpec};
+use enfilade_meta::api::MetadataClient as _;
+use enfilade_meta::api::class::Compression;
+use enfilade_meta::api::command::{KeyOp, WriteRequest};
+use enfilade_meta::api::extension::{Amendment, Extension};
+use enfilade_meta::api::key::ObjectKey;
+use enfilade_meta::api::residency::RemoteId;
+use enfilade_meta::api::work::Queue;
 use enfilade_placement::RequestId;
 
 use crate::support::client::{Call, Client, call};

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use enfilade_core::api::residency::RemoteId;
-use enfilade_core::env::Env;
 use enfilade_gateway::jobs::{JobReport, JobSpec, JobState};
 use enfilade_gateway::rollback::obstacle;
+use enfilade_meta::api::residency::RemoteId;
+use enfilade_meta::env::Env;
 
 use crate::compression::set_compression;
 use crate::encryption::fixture::{MODES, PART, Upload, noise};

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use enfilade_core::call::{Call, WorkCall};
-use enfilade_core::testing::until;
 use enfilade_gateway::jobs::{self, JobReport, JobSpec};
 use enfilade_gateway::tiering::rules::Policy;
+use enfilade_meta::call::{Call, WorkCall};
+use enfilade_meta::testing::until;
 use enfilade_placement::BucketId;
 
 use crate::jobs::split;

@@ -1,9 +1,9 @@
 //! Search: paging, permissions, and jobs that an expression selects.
 
-use enfilade_core::env::Env;
 use enfilade_gateway::identity::Identities;
 use enfilade_gateway::jobs::{self, JobReport, JobSpec, MoveAction};
 use enfilade_gateway::search::{self, Requester, SearchError, SearchRequest, SearchResults};
+use enfilade_meta::env::Env;
 use serde_json::{Value, json};
 
 use crate::support::client::{ACCESS_KEY, Client, SECRET_KEY, call};

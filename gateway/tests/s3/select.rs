@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
-use enfilade_core::testing::until;
 use enfilade_gateway::access::{AccessObserver, AccessRecord};
 use enfilade_gateway::jobs::MoveAction;
+use enfilade_meta::testing::until;
 use enfilade_placement::seed::SplitMix64;
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;

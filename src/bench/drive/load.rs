@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail};
 use bytes::Bytes;
-use enfilade_core::env::Env;
+use enfilade_meta::env::Env;
 use enfilade_placement::units::ByteSize;
 use enfilade_placement::{BlobId, ClusterId, DriveId, Epoch, Generation, Incarnation, VolumeId};
 use enfilade_storage_node::api::append::FragmentHeader;

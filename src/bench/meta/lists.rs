@@ -5,9 +5,9 @@ use std::time::{Duration, Instant};
 use anyhow::Result;
 use enfilade_cluster::bench::{Filling, fill, key};
 use enfilade_cluster::settings::Settings;
-use enfilade_core::api::MetadataClient;
-use enfilade_core::api::query::{ListQuery, PAGE_MAX, VersionsQuery};
-use enfilade_core::api::work::ScanQuery;
+use enfilade_meta::api::MetadataClient;
+use enfilade_meta::api::query::{ListQuery, PAGE_MAX, VersionsQuery};
+use enfilade_meta::api::work::ScanQuery;
 use enfilade_placement::BucketId;
 use serde::Serialize;
 

@@ -6,9 +6,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail};
 use bytes::Bytes;
-use enfilade_core::api::record::Layout;
-use enfilade_core::env::Env;
 use enfilade_host::os;
+use enfilade_meta::api::record::Layout;
+use enfilade_meta::env::Env;
 use enfilade_placement::{
     BlobId, ClusterId, DriveId, Epoch, Generation, Incarnation, Profile, VolumeId,
 };

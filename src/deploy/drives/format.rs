@@ -14,8 +14,8 @@ use std::os::unix::fs::{FileExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail, ensure};
-use enfilade_core::env::Env;
 use enfilade_host::{files, shell};
+use enfilade_meta::env::Env;
 use rustix::fs::{Access, access};
 
 use super::device::{Device, Signature, program, run};

@@ -8,8 +8,8 @@ use std::os::unix::fs::{FileExt as _, FileTypeExt as _, MetadataExt as _, OpenOp
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result};
-use enfilade_core::file_lock::FileLock;
 use enfilade_host::files;
+use enfilade_meta::file_lock::FileLock;
 
 pub(in crate::deploy) const FSTAB: &str = "/etc/fstab";
 const MOUNTINFO: &str = "/proc/self/mountinfo";

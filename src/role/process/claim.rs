@@ -6,10 +6,10 @@
 use std::time::Duration;
 
 use anyhow::{Result, anyhow};
-use enfilade_core::api::MetadataClient;
-use enfilade_core::api::roles::Role;
-use enfilade_core::api::root::{Addresses, RootView};
-use enfilade_core::env::Env;
+use enfilade_meta::api::MetadataClient;
+use enfilade_meta::api::roles::Role;
+use enfilade_meta::api::root::{Addresses, RootView};
+use enfilade_meta::env::Env;
 use enfilade_placement::{Enclosure, EnclosureId, EnclosureState};
 
 /// How long a node listens for heartbeats of another node with its number; they come every second.

@@ -9,10 +9,10 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::Result;
-use enfilade_core::api::root::RootView;
-use enfilade_core::env::spawn_blocking;
 use enfilade_host::files::{self, Secrecy};
 use enfilade_host::settings::NodeConfig;
+use enfilade_meta::api::root::RootView;
+use enfilade_meta::env::spawn_blocking;
 use enfilade_placement::{ClusterId, EnclosureId};
 use enfilade_recovery::catalog;
 use enfilade_storage_node::drive::file::{BACKUPS, FileDrive};

@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 use enfilade_admin::join::{is_transient, join};
-use enfilade_core::api::level::Level;
+use enfilade_meta::api::level::Level;
 use enfilade_placement::EnclosureId;
 
 use super::claim::{self, Claim, Decision};

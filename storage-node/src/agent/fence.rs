@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use enfilade_core::api::root::RootCommand;
+use enfilade_meta::api::root::RootCommand;
 use enfilade_placement::{DriveId, Volume, VolumeId, VolumeState};
 
 use super::Context;

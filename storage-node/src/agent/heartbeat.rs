@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use enfilade_core::api::heartbeat::{DriveHeartbeat, Heartbeat, ShardHeartbeat, TEXT_MAX};
+use enfilade_meta::api::heartbeat::{DriveHeartbeat, Heartbeat, ShardHeartbeat, TEXT_MAX};
 use enfilade_placement::{DriveId, DriveState, Volume, VolumeState};
 
 use super::Context;

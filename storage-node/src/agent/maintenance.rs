@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use enfilade_core::api::heartbeat::ScrubSummary;
-use enfilade_core::bugs::Bug;
+use enfilade_meta::api::heartbeat::ScrubSummary;
+use enfilade_meta::bugs::Bug;
 
 use super::Context;
 use crate::engine::{CompactError, Engine, ShardKey, ShardStats, Throttle};

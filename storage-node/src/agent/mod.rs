@@ -22,10 +22,10 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use enfilade_core::api::MetadataClient;
-use enfilade_core::api::heartbeat::ScrubSummary;
-use enfilade_core::api::root::RootView;
-use enfilade_core::env;
+use enfilade_meta::api::MetadataClient;
+use enfilade_meta::api::heartbeat::ScrubSummary;
+use enfilade_meta::api::root::RootView;
+use enfilade_meta::env;
 use enfilade_placement::units::ByteSize;
 use enfilade_placement::{DriveId, DriveState, Generation, RequestId, Volume, VolumeId};
 use futures::future::join_all;

@@ -16,11 +16,11 @@ use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use enfilade_core::api::document::DocumentQuery;
-use enfilade_core::api::moves::{Flip, Intent, Reason, Stage, may_move};
-use enfilade_core::api::qos::BuiltIn;
-use enfilade_core::api::root::{LedgerRange, RootCommand, RootRefusal, RootReply};
-use enfilade_core::bugs::Bug;
+use enfilade_meta::api::document::DocumentQuery;
+use enfilade_meta::api::moves::{Flip, Intent, Reason, Stage, may_move};
+use enfilade_meta::api::qos::BuiltIn;
+use enfilade_meta::api::root::{LedgerRange, RootCommand, RootRefusal, RootReply};
+use enfilade_meta::bugs::Bug;
 use enfilade_placement::{DriveId, IntentId, Volume, VolumeState};
 use tokio::task::{AbortHandle, JoinSet};
 

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use enfilade_core::api::root::RootView;
+use enfilade_meta::api::root::RootView;
 use enfilade_placement::{DriveId, Volume};
 
 use crate::engine::ShardKey;

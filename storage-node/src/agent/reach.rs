@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use enfilade_core::api::roles::{Role, RoleReport};
+use enfilade_meta::api::roles::{Role, RoleReport};
 use enfilade_placement::{Enclosure, EnclosureId, Topology};
 use tokio::sync::watch;
 use tokio::task::JoinSet;

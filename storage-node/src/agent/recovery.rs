@@ -4,14 +4,14 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use enfilade_core::api::error::MetadataError;
-use enfilade_core::api::journal;
-use enfilade_core::api::key::ObjectKey;
-use enfilade_core::api::level::Level;
-use enfilade_core::api::restore::{FIRST_LIFE, FoundShard, ShardReport};
-use enfilade_core::api::root::{RootCommand, RootRefusal};
-use enfilade_core::backup::journal::Journal;
-use enfilade_core::env;
+use enfilade_meta::api::error::MetadataError;
+use enfilade_meta::api::journal;
+use enfilade_meta::api::key::ObjectKey;
+use enfilade_meta::api::level::Level;
+use enfilade_meta::api::restore::{FIRST_LIFE, FoundShard, ShardReport};
+use enfilade_meta::api::root::{RootCommand, RootRefusal};
+use enfilade_meta::backup::journal::Journal;
+use enfilade_meta::env;
 use enfilade_placement::{DriveId, Generation};
 
 use super::Context;

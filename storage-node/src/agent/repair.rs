@@ -19,9 +19,9 @@ use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 
-use enfilade_core::api::damage;
-use enfilade_core::api::error::MetadataError;
-use enfilade_core::api::root::{LedgerQuery, LedgerRange, LedgerRow, RootCommand};
+use enfilade_meta::api::damage;
+use enfilade_meta::api::error::MetadataError;
+use enfilade_meta::api::root::{LedgerQuery, LedgerRange, LedgerRow, RootCommand};
 use enfilade_placement::{BlobId, Volume, VolumeId, VolumeState};
 use futures::FutureExt;
 use futures::stream::{self, StreamExt};
@@ -69,7 +69,7 @@ pub(super) enum RepairError {
     #[error("too many pending blobs to record individually in the ledger")]
     MuchWaits,
     #[error("the root group rejected the command: {0}")]
-    Refused(enfilade_core::api::root::RootRefusal),
+    Refused(enfilade_meta::api::root::RootRefusal),
     #[error("failed to read the source shard: {0}")]
     Original(#[from] ShardError),
     #[error("the shard lost more data during repair")]

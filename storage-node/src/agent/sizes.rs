@@ -1,7 +1,7 @@
 //! Reports the live sizes of shards with the heartbeats (PROTOCOLS 15).
 
-use enfilade_core::api::heartbeat::ShardHeartbeat;
-use enfilade_core::api::moves::Stage;
+use enfilade_meta::api::heartbeat::ShardHeartbeat;
+use enfilade_meta::api::moves::Stage;
 use enfilade_placement::DriveId;
 
 use super::Context;

@@ -23,12 +23,12 @@ mod ward;
 use std::sync::Arc;
 use std::time::Duration;
 
-use enfilade_core::api::command::KeyReply;
-use enfilade_core::api::garbage::GarbageEntry;
-use enfilade_core::api::record::Extent;
-use enfilade_core::env::Env;
-use enfilade_core::testing::eventually;
-use enfilade_core::testing::pace;
+use enfilade_meta::api::command::KeyReply;
+use enfilade_meta::api::garbage::GarbageEntry;
+use enfilade_meta::api::record::Extent;
+use enfilade_meta::env::Env;
+use enfilade_meta::testing::eventually;
+use enfilade_meta::testing::pace;
 use enfilade_placement::{
     BlobId, ClusterId, DriveId, DriveState, EnclosureId, Epoch, Generation, Incarnation, Profile,
     Volume, VolumeId, VolumeState,
@@ -159,7 +159,7 @@ impl Rig {
     async fn append(&self, member: u8, blob: u128) -> Result<(), ShardError> {
         let mut request = append_of(self.at(member), BlobId::new(blob), 0, &sample(0..4, 4096));
         request.header.owner = Some(crate::api::Owner {
-            at: enfilade_core::api::key::ObjectKey::new(
+            at: enfilade_meta::api::key::ObjectKey::new(
                 enfilade_placement::BucketId::new(1),
                 format!("key-{blob}"),
             ),
@@ -501,7 +501,7 @@ async fn a_drive_that_fails_is_told_and_opened_again() {
         matches!(failed, Err(ShardError::DriveFailed(_))),
         "{failed:?}"
     );
-    let failing = |beat: &enfilade_core::api::heartbeat::Heartbeat| {
+    let failing = |beat: &enfilade_meta::api::heartbeat::Heartbeat| {
         beat.drives
             .iter()
             .any(|drive| drive.state == DriveState::Failing)
@@ -551,7 +551,7 @@ async fn a_drive_that_cannot_be_read_says_what_could_not_be() {
         offset: 0,
         len: 4096,
     }];
-    let told = |beat: &enfilade_core::api::heartbeat::Heartbeat| {
+    let told = |beat: &enfilade_meta::api::heartbeat::Heartbeat| {
         let mut drives = beat.drives.iter();
         let drive = drives.find(|drive| drive.drive == DRIVES[0]);
         drive.is_some_and(|drive| {

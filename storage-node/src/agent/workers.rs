@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
 
-use enfilade_core::workers::Supervisor;
+use enfilade_meta::workers::Supervisor;
 use tokio::sync::watch;
 
 use super::drives::discovery::Discovery;

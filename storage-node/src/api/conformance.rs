@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use enfilade_core::api::key::ObjectKey;
+use enfilade_meta::api::key::ObjectKey;
 use enfilade_placement::{BlobId, BucketId, ClusterId, Epoch, Generation, UploadId, VolumeId};
 
 use super::append::{AppendHeader, AppendRequest, FragmentHeader};

@@ -1,6 +1,6 @@
 //! Requests to evaluate a query on fragments where they are stored.
 
-use enfilade_core::api::encoding;
+use enfilade_meta::api::encoding;
 use enfilade_placement::BlobId;
 use enfilade_query::select::{Filtered, Request};
 use serde::{Deserialize, Serialize};

@@ -14,7 +14,7 @@ pub mod shape;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use enfilade_core::api::key::ObjectKey;
+use enfilade_meta::api::key::ObjectKey;
 use enfilade_placement::{
     BlobId, ClusterId, DriveId, EnclosureId, Epoch, Generation, Incarnation, UploadId, VolumeId,
 };

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use enfilade_core::api::record::{Blob, Layout, Place};
+use enfilade_meta::api::record::{Blob, Layout, Place};
 use enfilade_placement::profile::UNIT_ALIGN;
 use enfilade_placement::{BlobId, Profile, VolumeId};
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use enfilade_core::env::Env;
+use enfilade_meta::env::Env;
 use enfilade_placement::{
     BlobId, Chain, ChainId, ClusterId, Drive, DriveId, DriveState, Enclosure, EnclosureId,
     EnclosureState, Epoch, Generation, Incarnation, Profile, Topology, Volume, VolumeId,
@@ -175,7 +175,7 @@ impl ShardClient for MemoryNode {
         }
         self.pass().await?;
         // The committer has its own threads, and must not lose a race against the timeout.
-        let _time = enfilade_core::testing::hold_time();
+        let _time = enfilade_meta::testing::hold_time();
         self.client.append(request).await
     }
 

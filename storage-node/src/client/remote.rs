@@ -14,11 +14,11 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use enfilade_core::api::level::Level;
-use enfilade_core::api::root::RootView;
-use enfilade_core::descriptors;
 use enfilade_crypto::tls::connector::{PeerConnection, PeerConnector};
 use enfilade_crypto::tls::peer::{PeerTls, Protocol};
+use enfilade_meta::api::level::Level;
+use enfilade_meta::api::root::RootView;
+use enfilade_meta::descriptors;
 use enfilade_placement::EnclosureId;
 use http::{HeaderValue, StatusCode, Uri};
 use parking_lot::{Mutex, RwLock};

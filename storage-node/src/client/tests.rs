@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use enfilade_core::api::root::RootView;
-use enfilade_core::testing::{pace, until};
+use enfilade_meta::api::root::RootView;
+use enfilade_meta::testing::{pace, until};
 use enfilade_placement::{BlobId, ClusterId, EnclosureId, Incarnation, Profile};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};

@@ -10,7 +10,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use enfilade_core::file_lock::FileLock;
+use enfilade_meta::file_lock::FileLock;
 use enfilade_placement::DriveId;
 use parking_lot::Mutex;
 use rustix::fs::OFlags;

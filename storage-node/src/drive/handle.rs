@@ -7,7 +7,7 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 use std::sync::Arc;
 
-use enfilade_core::env;
+use enfilade_meta::env;
 use rustix::fs::OFlags;
 use rustix::io::Errno;
 

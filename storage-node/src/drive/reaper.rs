@@ -10,7 +10,7 @@ use std::io;
 use std::mem::MaybeUninit;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use enfilade_core::env;
+use enfilade_meta::env;
 use enfilade_placement::DriveId;
 use parking_lot::Mutex;
 use rustix::process::{Resource, getrlimit};

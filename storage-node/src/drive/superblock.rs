@@ -9,9 +9,9 @@
 //!
 //! Integers are little-endian; the CRC covers everything before it.
 
-use enfilade_core::api::encoding;
-use enfilade_core::api::level::{Format, Level, version};
 use enfilade_digest::crc::{CrcAlgorithm, checksum};
+use enfilade_meta::api::encoding;
+use enfilade_meta::api::level::{Format, Level, version};
 use enfilade_placement::{ClusterId, DriveId, Generation, Incarnation, RequestId};
 use serde::{Deserialize, Serialize};
 

@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
-use enfilade_core::env::Env;
+use enfilade_meta::env::Env;
 use enfilade_placement::{BlobId, Epoch};
 use tokio::sync::{mpsc, oneshot};
 

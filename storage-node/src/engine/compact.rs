@@ -21,8 +21,8 @@ use std::collections::btree_map::Entry;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 
-use enfilade_core::bugs::Bug;
-use enfilade_core::env;
+use enfilade_meta::bugs::Bug;
+use enfilade_meta::env;
 use enfilade_placement::BlobId;
 
 use self::copy::Successor;

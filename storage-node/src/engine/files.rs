@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
-use enfilade_core::descriptors;
+use enfilade_meta::descriptors;
 
 use super::lock;
 use super::rows::{LogId, ShardKey};

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use enfilade_core::env::Env;
+use enfilade_meta::env::Env;
 use enfilade_placement::BlobId;
 use tokio::sync::oneshot;
 

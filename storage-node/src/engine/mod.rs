@@ -33,7 +33,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 
-use enfilade_core::descriptors::Reservation;
+use enfilade_meta::descriptors::Reservation;
 use enfilade_placement::{BlobId, DriveId, Epoch};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;

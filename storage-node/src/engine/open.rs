@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 
-use enfilade_core::descriptors::Reservation;
+use enfilade_meta::descriptors::Reservation;
 use enfilade_placement::DriveId;
 use tokio::sync::Semaphore;
 

@@ -27,9 +27,9 @@
 
 mod lookup;
 
-use enfilade_core::api::encoding;
-use enfilade_core::api::level::{Format, Level, version};
 use enfilade_digest::crc::{CrcAlgorithm, Digest};
+use enfilade_meta::api::encoding;
+use enfilade_meta::api::level::{Format, Level, version};
 use enfilade_placement::{BlobId, Epoch, VolumeId};
 
 use crate::api::Owner;

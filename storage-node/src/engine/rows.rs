@@ -21,7 +21,7 @@ mod seen;
 mod tally;
 mod unlogged;
 
-use enfilade_core::api::encoding;
+use enfilade_meta::api::encoding;
 use enfilade_placement::{BlobId, Epoch, VolumeId};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 

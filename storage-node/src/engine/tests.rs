@@ -17,8 +17,8 @@ mod unread;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use enfilade_core::env::Env;
-use enfilade_core::testing::TestClock;
+use enfilade_meta::env::Env;
+use enfilade_meta::testing::TestClock;
 use enfilade_placement::{BlobId, DriveId, Epoch, VolumeId};
 
 use super::*;
@@ -274,7 +274,7 @@ async fn old_blobs_without_a_mark_are_orphans_when_they_have_an_owner() {
     let rig = Rig::new();
     let shard = key(1, 0);
     let owner = crate::api::Owner {
-        at: enfilade_core::api::key::ObjectKey::new(enfilade_placement::BucketId::new(1), "k"),
+        at: enfilade_meta::api::key::ObjectKey::new(enfilade_placement::BucketId::new(1), "k"),
         upload: None,
     };
     for blob in 1..4u128 {

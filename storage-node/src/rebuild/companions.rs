@@ -8,10 +8,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use enfilade_core::api::level::Level;
-use enfilade_core::api::moves::{Intent, Reason, Stage};
-use enfilade_core::api::root::RootView;
-use enfilade_core::env::Env;
+use enfilade_meta::api::level::Level;
+use enfilade_meta::api::moves::{Intent, Reason, Stage};
+use enfilade_meta::api::root::RootView;
+use enfilade_meta::env::Env;
 use enfilade_placement::Volume;
 
 use super::sources::Source;

@@ -9,9 +9,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use enfilade_core::api::record::{Blob, Extent};
-use enfilade_core::env;
 use enfilade_digest::crc::{CrcAlgorithm, checksum_combine};
+use enfilade_meta::api::record::{Blob, Extent};
+use enfilade_meta::env;
 use enfilade_placement::VolumeId;
 
 use super::stripe::{DecodedStripe, sets};

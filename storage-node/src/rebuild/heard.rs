@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use enfilade_core::api::record::Layout;
-use enfilade_core::api::root::RootView;
+use enfilade_meta::api::record::Layout;
+use enfilade_meta::api::root::RootView;
 use enfilade_placement::{BlobId, DriveId, DriveState, EnclosureState, Profile, Volume};
 
 use crate::api::read::{Completeness, InventoryBlob};

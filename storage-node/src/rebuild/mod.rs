@@ -17,8 +17,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use enfilade_core::api::record::{Blob, Layout};
-use enfilade_core::env;
+use enfilade_meta::api::record::{Blob, Layout};
+use enfilade_meta::env;
 use enfilade_placement::{BlobId, Epoch, Profile};
 use futures::future::{join, join_all};
 use parking_lot::Mutex;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use enfilade_core::api::root::RootView;
+use enfilade_meta::api::root::RootView;
 use enfilade_placement::{BlobId, DriveId, Volume};
 use futures::future::join_all;
 

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use enfilade_core::api::record::Layout;
 use enfilade_digest::crc::{CrcAlgorithm, Digest};
+use enfilade_meta::api::record::Layout;
 
 use crate::api::shape::Shape;
 use crate::erasure::{Codec, ErasureError};

@@ -41,7 +41,7 @@ pub(super) fn header(header: &AppendHeader) -> Result<(), ShardError> {
         )));
     }
     let key_len = header.owner.as_ref().map_or(0, |owner| owner.at.key.len());
-    if key_len > enfilade_core::api::key::KEY_LEN_MAX {
+    if key_len > enfilade_meta::api::key::KEY_LEN_MAX {
         return Err(invalid(format!(
             "the owner's key is too long: {key_len} bytes"
         )));

@@ -8,9 +8,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use enfilade_core::connections::{Acceptor, Connection, Stream};
-use enfilade_core::descriptors::Port;
 use enfilade_crypto::tls::peer::{PeerTls, Rejection};
+use enfilade_meta::connections::{Acceptor, Connection, Stream};
+use enfilade_meta::descriptors::Port;
 use enfilade_net::Listener;
 use http::StatusCode;
 use hyper_util::server::graceful::Watcher;

@@ -14,8 +14,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use enfilade_core::api::MetadataClient;
-use enfilade_core::api::root::RootView;
+use enfilade_meta::api::MetadataClient;
+use enfilade_meta::api::root::RootView;
 use enfilade_placement::{
     BlobId, ClusterId, DriveId, EnclosureId, Epoch, Generation, Incarnation, Volume, VolumeId,
     VolumeState,

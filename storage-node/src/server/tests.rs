@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use enfilade_core::api::key::ObjectKey;
-use enfilade_core::env::Env;
-use enfilade_core::testing::pace;
+use enfilade_meta::api::key::ObjectKey;
+use enfilade_meta::env::Env;
+use enfilade_meta::testing::pace;
 use enfilade_placement::{
     BlobId, BucketId, ClusterId, DriveId, EnclosureId, Epoch, Generation, Incarnation, Profile,
     VolumeId,

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use enfilade_core::api::MetadataClient;
-use enfilade_core::api::root::RootView;
+use enfilade_meta::api::MetadataClient;
+use enfilade_meta::api::root::RootView;
 use enfilade_placement::{DriveId, DriveState, Epoch, Volume, VolumeId};
 use parking_lot::{Mutex, MutexGuard};
 

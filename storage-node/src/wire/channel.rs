@@ -9,7 +9,7 @@ use std::io::{self, Cursor, IoSlice};
 use std::pin::pin;
 
 use bytes::Bytes;
-use enfilade_core::api::encoding;
+use enfilade_meta::api::encoding;
 use futures::FutureExt as _;
 use http::StatusCode;
 use serde::de::DeserializeOwned;

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-use enfilade_core::testing::eventually;
+use enfilade_meta::testing::eventually;
 use serde::Deserialize;
 use serde_json::Value;
 use tempfile::TempDir;

@@ -4,7 +4,7 @@ use std::collections::{BTreeSet, HashMap};
 
 use aws_sdk_s3::Client;
 use aws_sdk_s3::primitives::ByteStream;
-use enfilade_core::testing::eventually;
+use enfilade_meta::testing::eventually;
 use md5::{Digest as _, Md5};
 
 use super::archive::{Archive, Headers, Version};

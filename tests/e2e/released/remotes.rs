@@ -1,6 +1,6 @@
 //! The packs, the replication and the live import that a release left unfinished carry on.
 
-use enfilade_core::testing::eventually;
+use enfilade_meta::testing::eventually;
 
 use super::archive::Archive;
 use super::contents::{replication_status, verify_bucket, verify_pack_members};

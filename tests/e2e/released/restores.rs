@@ -1,6 +1,6 @@
 //! The backups, the saved changes and the backup tier of each release.
 
-use enfilade_core::testing::eventually;
+use enfilade_meta::testing::eventually;
 use tempfile::TempDir;
 
 use super::archive::Archive;

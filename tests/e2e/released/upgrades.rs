@@ -5,7 +5,7 @@ use aws_sdk_s3::types::{
     CompletedMultipartUpload, CompletedPart, ServerSideEncryption, Tag, Tagging,
 };
 use enfilade_cluster::api::level::Level;
-use enfilade_core::testing::eventually;
+use enfilade_meta::testing::eventually;
 
 use super::archive::{Archive, Upload};
 use super::contents::{digest, md5, verify};

@@ -5,7 +5,7 @@ use aws_sdk_s3::primitives::{ByteStream, DateTime};
 use aws_sdk_s3::types::{
     ObjectLockLegalHoldStatus, ObjectLockMode, ServerSideEncryption, StorageClass,
 };
-use enfilade_core::testing::eventually;
+use enfilade_meta::testing::eventually;
 use serde_json::Value;
 
 use super::admin;

@@ -9,7 +9,7 @@ use aws_sdk_s3::types::{
     ObjectLockLegalHold, ObjectLockLegalHoldStatus, ObjectLockRetention, ObjectLockRetentionMode,
     ServerSideEncryption, StorageClass, Tag, Tagging,
 };
-use enfilade_core::testing::eventually;
+use enfilade_meta::testing::eventually;
 use serde_json::Value;
 use tempfile::TempDir;
 

@@ -4,7 +4,7 @@
 //! the result on which all kernels of an operation must agree.
 
 // A module instead of a dependency, so that `cargo test` runs its tests.
-#[path = "../../../digest/src/lib.rs"]
+#[path = "../../../crates/digest/src/lib.rs"]
 #[allow(dead_code, reason = "the gateway uses the rest")]
 mod kernels;
 #[path = "../../../gateway/src/path/digest/sha.rs"]

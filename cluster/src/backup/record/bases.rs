@@ -6,7 +6,7 @@ use std::fs;
 use std::ops::ControlFlow;
 use std::time::Duration;
 
-use enfilade_core::backup::changes::{Chain, Frame, Kind, Place};
+use enfilade_meta::backup::changes::{Chain, Frame, Kind, Place};
 use enfilade_placement::PartitionId;
 
 use super::continuity::end_after;

@@ -7,8 +7,8 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use enfilade_core::backup::changes::{Chain, Change, Kind, Place};
-use enfilade_core::bugs::Bug;
+use enfilade_meta::backup::changes::{Chain, Change, Kind, Place};
+use enfilade_meta::bugs::Bug;
 use enfilade_placement::{ClusterId, Incarnation};
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;

@@ -3,7 +3,7 @@
 use std::io;
 use std::sync::Arc;
 
-use enfilade_core::backup::changes::{Place, Range};
+use enfilade_meta::backup::changes::{Place, Range};
 use enfilade_placement::PartitionId;
 use openraft::EntryPayload;
 use openraft::entry::RaftEntry as _;

@@ -12,7 +12,7 @@
 use std::io;
 use std::path::PathBuf;
 
-use enfilade_core::bugs::Bug;
+use enfilade_meta::bugs::Bug;
 use enfilade_placement::PartitionId;
 use openraft::entry::RaftEntry as _;
 

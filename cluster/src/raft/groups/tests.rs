@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use enfilade_core::testing::{eventually, pace, until};
+use enfilade_meta::testing::{eventually, pace, until};
 use enfilade_placement::{
     BucketId, ClusterId, EnclosureId, Epoch, Incarnation, IntentId, PartitionId, RequestId,
 };

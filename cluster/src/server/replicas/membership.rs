@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use enfilade_core::bugs::Bug;
+use enfilade_meta::bugs::Bug;
 use enfilade_placement::{EnclosureId, IntentId, PartitionId, RequestId};
 use openraft::{BasicNode, ChangeMembers, Instant as _};
 

@@ -7,4 +7,4 @@ pub(super) mod reachability;
 pub(super) mod read_watermarks;
 pub(super) mod roles;
 
-pub(crate) use enfilade_core::reports::{heartbeats, sizes};
+pub(crate) use enfilade_meta::reports::{heartbeats, sizes};

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-pub(crate) use enfilade_core::reports::pending::PendingTable;
-use enfilade_core::reports::pending::{due_volumes, queues_hash};
+pub(crate) use enfilade_meta::reports::pending::PendingTable;
+use enfilade_meta::reports::pending::{due_volumes, queues_hash};
 use enfilade_placement::PartitionId;
 
 use crate::api::Result;

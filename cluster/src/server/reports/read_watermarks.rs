@@ -261,7 +261,7 @@ impl MetadataService {
     }
 
     fn grace_of(&self, period: &GracePeriod) -> Duration {
-        if enfilade_core::bugs::Bug::EarlyGarbage.is_on() {
+        if enfilade_meta::bugs::Bug::EarlyGarbage.is_on() {
             return Duration::ZERO;
         }
         period.grace(self.0.settings.keeper.garbage_grace, self.0.env.clock.now())

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use enfilade_core::testing::{check, until};
+use enfilade_meta::testing::{check, until};
 use enfilade_placement::{BucketId, PartitionId, RequestId};
 use tempfile::TempDir;
 

@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use enfilade_core::backup::changes::{Chain, Kind};
-use enfilade_core::testing::{check, until};
+use enfilade_meta::backup::changes::{Chain, Kind};
+use enfilade_meta::testing::{check, until};
 use enfilade_placement::{BucketId, DriveId, EnclosureId, PartitionId};
 use tempfile::TempDir;
 

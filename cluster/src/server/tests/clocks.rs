@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use enfilade_core::api::clocks::{TrustedTime, jump_key, trusted_key};
-use enfilade_core::testing::until;
+use enfilade_meta::api::clocks::{TrustedTime, jump_key, trusted_key};
+use enfilade_meta::testing::until;
 use enfilade_placement::{BlobId, BucketId, PartitionId, Profile, RequestId};
 
 use super::harness::{Cluster, FIRST};

@@ -5,7 +5,7 @@ mod file_system;
 use std::time::Duration;
 
 use bytes::Bytes;
-use enfilade_core::testing::{check, until};
+use enfilade_meta::testing::{check, until};
 use enfilade_placement::{BucketId, EnclosureState};
 use futures::StreamExt as _;
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use enfilade_core::testing::{eventually, until};
+use enfilade_meta::testing::{eventually, until};
 use enfilade_placement::PartitionId;
 
 use super::harness::{Cluster, FIRST, bucket, get, put};

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use enfilade_core::testing::{Skew, eventually, pace, until};
+use enfilade_meta::testing::{Skew, eventually, pace, until};
 use enfilade_placement::{
     BlobId, BucketId, ChainId, ClusterId, EnclosureId, Incarnation, PartitionId, Profile, RequestId,
 };

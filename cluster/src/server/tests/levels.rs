@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use enfilade_core::testing::until;
+use enfilade_meta::testing::until;
 use enfilade_placement::{ClusterId, EnclosureId, PartitionId, Profile, RequestId};
 
 use super::harness::Cluster;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use enfilade_core::testing::{check, until};
+use enfilade_meta::testing::{check, until};
 use enfilade_placement::{BlobId, ClusterId, GatewayId, Incarnation, Profile, RequestId, VolumeId};
 
 use super::harness::{Cluster, FIRST, bucket, delete};

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use enfilade_core::testing::until;
+use enfilade_meta::testing::until;
 use enfilade_placement::{EnclosureId, PartitionId};
 use tonic::Code;
 

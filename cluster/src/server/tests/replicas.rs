@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use enfilade_core::testing::{check, eventually, until};
+use enfilade_meta::testing::{check, eventually, until};
 use enfilade_placement::{BucketId, EnclosureId, EnclosureState, PartitionId, Profile};
 use tokio::task::JoinHandle;
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use enfilade_core::testing::{eventually, until};
+use enfilade_meta::testing::{eventually, until};
 use enfilade_placement::{ChainId, EnclosureState, RequestId};
 
 use super::harness::{Cluster, FIRST, bucket, get, put};

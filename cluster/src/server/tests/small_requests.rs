@@ -1,7 +1,7 @@
 //! Batched requests, and reads under a lease.
 
 use bytes::Bytes;
-use enfilade_core::testing::eventually;
+use enfilade_meta::testing::eventually;
 use enfilade_placement::{EnclosureId, Profile};
 use futures::future::join_all;
 

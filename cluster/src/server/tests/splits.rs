@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use enfilade_core::testing::until;
+use enfilade_meta::testing::until;
 use enfilade_placement::{BucketId, IntentId, PartitionId, RequestId};
 
 use super::harness::{Cluster, FIRST, bucket, delete, get, put};

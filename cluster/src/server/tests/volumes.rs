@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use enfilade_core::testing::{check, eventually, until};
+use enfilade_meta::testing::{check, eventually, until};
 use enfilade_placement::{
     BlobId, ChainId, DriveId, DriveState, EnclosureId, EnclosureState, Generation, PoolId, Profile,
     RequestId, Volume, VolumeState,

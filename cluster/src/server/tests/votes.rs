@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use enfilade_core::testing::until;
+use enfilade_meta::testing::until;
 use enfilade_placement::{
     ChainId, ClusterId, DriveId, EnclosureId, EnclosureState, Generation, Incarnation, IntentId,
     PartitionId, Profile,

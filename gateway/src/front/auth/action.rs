@@ -1,6 +1,6 @@
 //! IAM actions, and the ACL permissions that stand for them.
 
-use enfilade_core::api::extension::Permission;
+use enfilade_meta::api::extension::Permission;
 
 /// The IAM action of an operation. IAM has separate actions for requests with a version ID.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

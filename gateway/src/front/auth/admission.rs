@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use enfilade_core::api::extension::{Extensions, Grantee, KeySource, Permission};
-use enfilade_core::api::key::ObjectKey;
-use enfilade_core::api::root::Bucket;
 use enfilade_iam::Caller;
+use enfilade_meta::api::extension::{Extensions, Grantee, KeySource, Permission};
+use enfilade_meta::api::key::ObjectKey;
+use enfilade_meta::api::root::Bucket;
 use http::header::{IF_MATCH, IF_NONE_MATCH, REFERER, USER_AGENT};
 use http::{HeaderMap, HeaderValue, StatusCode};
 use s3s::S3Result;

@@ -2,8 +2,8 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use enfilade_core::api::record::{ObjectRecord, VersionId};
 use enfilade_iam::Context;
+use enfilade_meta::api::record::{ObjectRecord, VersionId};
 use percent_encoding::percent_decode_str;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;

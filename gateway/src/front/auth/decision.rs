@@ -6,11 +6,11 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use enfilade_core::api::key::ObjectKey;
-use enfilade_core::api::query::FetchedObject;
-use enfilade_core::api::record::ObjectRecord;
-use enfilade_core::api::root::Bucket;
 use enfilade_iam::{Decision, Request, decide};
+use enfilade_meta::api::key::ObjectKey;
+use enfilade_meta::api::query::FetchedObject;
+use enfilade_meta::api::record::ObjectRecord;
+use enfilade_meta::api::root::Bucket;
 use s3s::{S3Error, S3ErrorCode, S3Result};
 
 use crate::front::auth::action::AclRule;

@@ -11,7 +11,7 @@ pub(crate) mod signature;
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
-use enfilade_core::connections::Call;
+use enfilade_meta::connections::Call;
 use futures::stream::{self, BoxStream};
 use http::{HeaderMap, HeaderName, HeaderValue};
 use http_body::Frame;

@@ -1,4 +1,4 @@
-//! Entry points for the fuzz targets in `fuzz/`. Each takes arbitrary bytes, panics if an invariant
+//! Entry points for the fuzz targets in `tests/fuzz/`. Each takes arbitrary bytes, panics if an invariant
 //! breaks, and returns whether the input was accepted.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -206,7 +206,7 @@ mod tests {
     /// A seed that is refused early would leave the code behind it unfuzzed.
     #[test]
     fn every_seed_is_accepted() {
-        let seeds = Path::new(env!("CARGO_MANIFEST_DIR")).join("../fuzz/seeds");
+        let seeds = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/fuzz/seeds");
         for (name, target) in [
             ("chunked", super::chunked as fn(&[u8]) -> bool),
             ("form", super::form),

@@ -4,8 +4,8 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use enfilade_core::api::root::Bucket;
 use enfilade_iam::Caller;
+use enfilade_meta::api::root::Bucket;
 use s3s::{S3Request, S3Result};
 use tracing::Span;
 

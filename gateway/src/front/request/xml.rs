@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use enfilade_core::env::Clock;
+use enfilade_meta::env::Clock;
 use enfilade_remote::xml::character;
 use futures::{Stream, StreamExt};
 use quick_xml::escape::partial_escape;
@@ -155,7 +155,7 @@ fn too_large() -> S3Error {
 
 #[cfg(test)]
 mod tests {
-    use enfilade_core::env::Env;
+    use enfilade_meta::env::Env;
     use futures::stream;
     use http::Request;
 

@@ -4,9 +4,9 @@
 //! unless that consists mostly of escapes. Serialization briefly takes more, but never waits, so
 //! only one response for each thread is in that state.
 
-use enfilade_core::api::document::BODY_MAX;
-use enfilade_core::api::key::KEY_LEN_MAX;
-use enfilade_core::api::query::PAGE_MAX;
+use enfilade_meta::api::document::BODY_MAX;
+use enfilade_meta::api::key::KEY_LEN_MAX;
+use enfilade_meta::api::query::PAGE_MAX;
 
 use crate::front::request::RequestContext;
 use crate::front::s3::Backend;

@@ -16,8 +16,8 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
-use enfilade_core::env::Clock;
 use enfilade_iam::Caller;
+use enfilade_meta::env::Clock;
 use http_body::{Body, Frame, SizeHint};
 use parking_lot::Mutex;
 use s3s::{S3Error, S3Result};

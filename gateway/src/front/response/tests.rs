@@ -1,6 +1,6 @@
 //! Leases and aborts, on virtual time.
 
-use enfilade_core::env::Env;
+use enfilade_meta::env::Env;
 use futures::FutureExt;
 use http_body_util::BodyExt;
 

@@ -1,7 +1,7 @@
 //! Authorized changes to the tags and the lock of a stored version.
 
-use enfilade_core::api::extension::Amendment;
-use enfilade_core::api::record::ObjectRecord;
+use enfilade_meta::api::extension::Amendment;
+use enfilade_meta::api::record::ObjectRecord;
 use http::HeaderValue;
 use s3s::{S3Error, S3Result};
 

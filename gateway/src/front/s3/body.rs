@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use enfilade_core::env::Env;
+use enfilade_meta::env::Env;
 use futures::{StreamExt, stream};
 use http::HeaderMap;
 use s3s::dto::StreamingBlob;

@@ -4,7 +4,7 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use enfilade_core::api::record::{Checksum, ChecksumAlgorithm, ChecksumScope};
+use enfilade_meta::api::record::{Checksum, ChecksumAlgorithm, ChecksumScope};
 use http::HeaderMap;
 use s3s::crypto::Checksum as _;
 use s3s::{S3ErrorCode, S3Result, crypto, dto};
@@ -51,7 +51,7 @@ pub(crate) fn scope_type(scope: ChecksumScope) -> dto::ChecksumType {
 /// Sets the output field that holds a checksum of the given algorithm.
 macro_rules! set_checksum {
     ($output:expr, $algorithm:expr, $value:expr) => {{
-        use enfilade_core::api::record::ChecksumAlgorithm as Algorithm;
+        use enfilade_meta::api::record::ChecksumAlgorithm as Algorithm;
         let value = Some($value);
         match $algorithm {
             Algorithm::Crc32 => $output.checksum_crc32 = value,
@@ -67,7 +67,7 @@ pub(crate) use set_checksum;
 /// The checksums of a request's fields, of which at most one is given.
 macro_rules! named_checksums {
     ($input:expr) => {{
-        use enfilade_core::api::record::ChecksumAlgorithm as Algorithm;
+        use enfilade_meta::api::record::ChecksumAlgorithm as Algorithm;
         [
             (Algorithm::Crc32, $input.checksum_crc32.as_ref()),
             (Algorithm::Crc32c, $input.checksum_crc32c.as_ref()),
@@ -370,7 +370,7 @@ mod tests {
     use super::*;
     use crate::path::types::Written;
     use bytes::Bytes;
-    use enfilade_core::api::record::{Blob, Place};
+    use enfilade_meta::api::record::{Blob, Place};
     use enfilade_placement::BlobId;
 
     fn headers(pairs: &[(&'static str, &str)]) -> HeaderMap {

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use enfilade_core::api::document::{DocumentEdit, DocumentKey};
-use enfilade_core::api::root::{Bucket, RootCommand};
+use enfilade_meta::api::document::{DocumentEdit, DocumentKey};
+use enfilade_meta::api::root::{Bucket, RootCommand};
 use s3s::S3Result;
 
 use super::{Backend, errors};

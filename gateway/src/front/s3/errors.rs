@@ -6,9 +6,9 @@
 
 use std::sync::Arc;
 
-use enfilade_core::api::command::Refusal;
-use enfilade_core::api::error::MetadataError;
-use enfilade_core::api::root::RootRefusal;
+use enfilade_meta::api::command::Refusal;
+use enfilade_meta::api::error::MetadataError;
+use enfilade_meta::api::root::RootRefusal;
 use http::{HeaderMap, HeaderValue, StatusCode, header};
 use parking_lot::Mutex;
 use s3s::{S3Error, S3ErrorCode};

@@ -6,7 +6,7 @@ mod write;
 
 use std::time::{Duration, UNIX_EPOCH};
 
-use enfilade_core::api::root::Bucket;
+use enfilade_meta::api::root::Bucket;
 use http::{HeaderMap, StatusCode};
 use s3s::dto::{
     DeleteBucketLifecycleInput, DeleteBucketLifecycleOutput, GetBucketLifecycleConfigurationInput,

@@ -3,10 +3,10 @@
 //! The handlers validate and authorize. The partition's state machine enforces the lock, atomically
 //! with the delete or change that it may forbid.
 
-use enfilade_core::api::extension::Amendment;
-use enfilade_core::api::key::ObjectKey;
-use enfilade_core::api::record::{Lock, ObjectRecord};
-use enfilade_core::api::root::Bucket;
+use enfilade_meta::api::extension::Amendment;
+use enfilade_meta::api::key::ObjectKey;
+use enfilade_meta::api::record::{Lock, ObjectRecord};
+use enfilade_meta::api::root::Bucket;
 use http::{HeaderMap, HeaderValue, StatusCode};
 use s3s::dto::{
     GetObjectLegalHoldInput, GetObjectLegalHoldOutput, GetObjectLockConfigurationInput,

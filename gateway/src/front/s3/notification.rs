@@ -1,6 +1,6 @@
 //! The handlers of a bucket's notification configuration. See [`crate::tasks::notification`].
 
-use enfilade_core::api::document::DocumentKey;
+use enfilade_meta::api::document::DocumentKey;
 use s3s::dto::{
     GetBucketNotificationConfigurationInput, GetBucketNotificationConfigurationOutput,
     PutBucketNotificationConfigurationInput, PutBucketNotificationConfigurationOutput,

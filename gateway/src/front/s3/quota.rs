@@ -1,7 +1,7 @@
 //! Applies the quotas to a request body while it arrives.
 
 use bytes::Bytes;
-use enfilade_core::api::root::Bucket;
+use enfilade_meta::api::root::Bucket;
 use futures::{StreamExt as _, stream};
 use http_body::Frame;
 use http_body_util::StreamBody;

@@ -1,10 +1,10 @@
 //! The receiving side: writes that another cluster marks as replicas.
 
-use enfilade_core::api::command::{Conditions, ETags};
-use enfilade_core::api::extension::{Amendment, ReplicaOrigin};
-use enfilade_core::api::key::ObjectKey;
-use enfilade_core::api::record::{ObjectRecord, VersionKind};
-use enfilade_core::api::residency::ReplicationState;
+use enfilade_meta::api::command::{Conditions, ETags};
+use enfilade_meta::api::extension::{Amendment, ReplicaOrigin};
+use enfilade_meta::api::key::ObjectKey;
+use enfilade_meta::api::record::{ObjectRecord, VersionKind};
+use enfilade_meta::api::residency::ReplicationState;
 use enfilade_placement::BucketId;
 use http::{HeaderMap, HeaderValue, StatusCode};
 use s3s::S3Result;

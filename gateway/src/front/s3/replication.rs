@@ -1,6 +1,6 @@
 //! The handlers of a bucket's replication configuration. See [`crate::tasks::replication`].
 
-use enfilade_core::api::document::DocumentKey;
+use enfilade_meta::api::document::DocumentKey;
 use http::StatusCode;
 use s3s::dto::{
     DeleteBucketReplicationInput, DeleteBucketReplicationOutput, GetBucketReplicationInput,

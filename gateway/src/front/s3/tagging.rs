@@ -1,8 +1,8 @@
 //! Tags of buckets and objects.
 
-use enfilade_core::api::extension::Amendment;
-use enfilade_core::api::record::ObjectRecord;
-use enfilade_core::api::root::Bucket;
+use enfilade_meta::api::extension::Amendment;
+use enfilade_meta::api::record::ObjectRecord;
+use enfilade_meta::api::root::Bucket;
 use http::{HeaderMap, StatusCode};
 use s3s::dto::{
     DeleteBucketTaggingInput, DeleteBucketTaggingOutput, DeleteObjectTaggingInput,

@@ -7,12 +7,12 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use enfilade_core::api::Result;
-use enfilade_core::api::encoding::encoded_len;
-use enfilade_core::api::key::{ObjectKey, RowPrefix};
-use enfilade_core::api::record::ObjectRecord;
-use enfilade_core::api::root::RootView;
-use enfilade_core::api::search::{SearchPage, SearchQuery};
+use enfilade_meta::api::Result;
+use enfilade_meta::api::encoding::encoded_len;
+use enfilade_meta::api::key::{ObjectKey, RowPrefix};
+use enfilade_meta::api::record::ObjectRecord;
+use enfilade_meta::api::root::RootView;
+use enfilade_meta::api::search::{SearchPage, SearchQuery};
 use futures::future::{join, join_all};
 use parking_lot::Mutex;
 

@@ -3,9 +3,9 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use enfilade_core::api::record::ObjectRecord;
-use enfilade_core::api::residency::RemoteId;
-use enfilade_core::api::search::{accessed, class, location, timestamp, value_of};
+use enfilade_meta::api::record::ObjectRecord;
+use enfilade_meta::api::residency::RemoteId;
+use enfilade_meta::api::search::{accessed, class, location, timestamp, value_of};
 use enfilade_query::Value;
 
 use super::viewer::Sight;

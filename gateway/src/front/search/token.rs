@@ -3,8 +3,8 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use enfilade_core::api::key::{KEY_LEN_MAX, RowPrefix};
 use enfilade_crypto::CryptoError;
+use enfilade_meta::api::key::{KEY_LEN_MAX, RowPrefix};
 use enfilade_placement::BucketId;
 use s3s::S3Result;
 

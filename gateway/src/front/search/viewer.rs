@@ -1,10 +1,10 @@
 //! The permissions of a search: those of a listing, and of a read of each result.
 
-use enfilade_core::api::extension::KeySource;
-use enfilade_core::api::record::ObjectRecord;
-use enfilade_core::api::root::Bucket;
-use enfilade_core::api::search::Filter;
 use enfilade_iam::Caller;
+use enfilade_meta::api::extension::KeySource;
+use enfilade_meta::api::record::ObjectRecord;
+use enfilade_meta::api::root::Bucket;
+use enfilade_meta::api::search::Filter;
 use http::header::{REFERER, USER_AGENT};
 use s3s::S3Result;
 

@@ -15,10 +15,10 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use enfilade_core::api::key::ObjectKey;
-use enfilade_core::api::query::FetchedObject;
 use enfilade_crypto::DataKey;
 use enfilade_formats::{Limits, Sandbox};
+use enfilade_meta::api::key::ObjectKey;
+use enfilade_meta::api::query::FetchedObject;
 use enfilade_query::select::{Input, MEMORY_MAX, Plan, Request};
 use http::StatusCode;
 use prometheus::{IntCounter, IntGauge, Registry};

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use enfilade_core::env::Clock;
+use enfilade_meta::env::Clock;
 use s3s::S3Result;
 use tokio::sync::mpsc;
 

@@ -11,7 +11,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
-use enfilade_core::env::Clock;
+use enfilade_meta::env::Clock;
 use futures::{TryStreamExt, stream};
 use http::header::CONTENT_TYPE;
 use http::{HeaderValue, Response, StatusCode};
@@ -105,7 +105,7 @@ async fn rest(
 
 #[cfg(test)]
 mod tests {
-    use enfilade_core::env::Env;
+    use enfilade_meta::env::Env;
 
     use super::*;
 

@@ -8,7 +8,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
-use enfilade_core::env::{Clock, Env};
+use enfilade_meta::env::{Clock, Env};
 use futures::future::BoxFuture;
 use futures::{FutureExt, Stream};
 use http_body::Body;

@@ -12,7 +12,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
-use enfilade_core::env::Clock;
+use enfilade_meta::env::Clock;
 use http_body::{Body, Frame, SizeHint};
 use tokio::sync::OwnedSemaphorePermit;
 
@@ -214,7 +214,7 @@ impl<B: Body<Data = Bytes, Error: Unpin> + Unpin> Body for BatchedBody<B> {
 
 #[cfg(test)]
 mod tests {
-    use enfilade_core::env::Env;
+    use enfilade_meta::env::Env;
     use futures::FutureExt;
     use http_body_util::BodyExt;
 

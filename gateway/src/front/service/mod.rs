@@ -18,12 +18,12 @@ use std::future::Future;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use enfilade_core::api::MetadataClient;
-use enfilade_core::connections::Acceptor;
-use enfilade_core::descriptors::Port;
-use enfilade_core::env::Env;
 use enfilade_crypto::keyring::Keyring;
 use enfilade_crypto::tls::server::ServerTls;
+use enfilade_meta::api::MetadataClient;
+use enfilade_meta::connections::Acceptor;
+use enfilade_meta::descriptors::Port;
+use enfilade_meta::env::Env;
 use enfilade_net::Listener;
 use enfilade_storage_node::api::Nodes;
 use futures::future::BoxFuture;

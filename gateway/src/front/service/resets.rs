@@ -7,8 +7,8 @@
 use std::task::Poll;
 use std::time::Duration;
 
-use enfilade_core::connections::Activity;
-use enfilade_core::env::Clock;
+use enfilade_meta::connections::Activity;
+use enfilade_meta::env::Clock;
 
 /// A request proceeds for this long after hyper has last looked for a reset.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use enfilade_core::connections::{Activity, Connection, Stream};
 use enfilade_crypto::tls::server::ServerTls;
+use enfilade_meta::connections::{Activity, Connection, Stream};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use http::header::{CONNECTION, CONTENT_TYPE, HeaderValue};

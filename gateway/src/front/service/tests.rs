@@ -8,13 +8,13 @@ mod sign;
 
 use std::sync::Arc;
 
-use enfilade_core::api::document::{DocumentEdit, DocumentKey};
-use enfilade_core::api::memory::MemoryMetadata;
-use enfilade_core::api::root::{Birth, RootCommand};
-use enfilade_core::env::Env;
-use enfilade_core::testing::pace;
 use enfilade_crypto::keyring::Keyring;
 use enfilade_iam::{AccessKey, Caller, ROOT_ACCOUNT, User, directory, secret_context};
+use enfilade_meta::api::document::{DocumentEdit, DocumentKey};
+use enfilade_meta::api::memory::MemoryMetadata;
+use enfilade_meta::api::root::{Birth, RootCommand};
+use enfilade_meta::env::Env;
+use enfilade_meta::testing::pace;
 use enfilade_placement::{ClusterId, EnclosureId, Incarnation};
 use enfilade_storage_node::client::memory::MemoryNodes;
 use http::request::Parts;

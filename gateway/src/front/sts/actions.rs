@@ -6,10 +6,10 @@ use std::sync::Arc;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use enfilade_core::connections::Call;
 use enfilade_crypto::key::random;
 use enfilade_iam::session::{CLAIMS, ROLES_CLAIM};
 use enfilade_iam::{AssumedRole, Caller, Directory, Role, Session, SessionSource, WebIdentity};
+use enfilade_meta::connections::Call;
 use http::StatusCode;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;

@@ -10,9 +10,9 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use enfilade_core::env::{Env, spawn_blocking};
 use enfilade_crypto::tls::http::HttpsClient;
 use enfilade_crypto::tls::http::proxy::Proxy;
+use enfilade_meta::env::{Env, spawn_blocking};
 use http::{Request, StatusCode, Uri};
 use http_body_util::Full;
 use jsonwebtoken::jwk::Jwk;

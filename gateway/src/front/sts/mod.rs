@@ -10,7 +10,7 @@ mod token;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use enfilade_core::connections::Call;
+use enfilade_meta::connections::Call;
 use futures::TryStreamExt;
 use futures::stream::BoxStream;
 use http::Method;

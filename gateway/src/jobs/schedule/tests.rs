@@ -1,6 +1,6 @@
-use enfilade_core::api::key::RowPrefix;
-use enfilade_core::api::residency::RemoteId;
-use enfilade_core::api::work::QueueStatus;
+use enfilade_meta::api::key::RowPrefix;
+use enfilade_meta::api::residency::RemoteId;
+use enfilade_meta::api::work::QueueStatus;
 use enfilade_placement::BucketId;
 
 use super::*;

@@ -6,7 +6,7 @@ use crate::path::tests::noise;
 const FRAME: usize = FRAME_LEN as usize;
 
 /// Two frames of the bytes 0 to 15 in turn, and a raw frame of the five bytes `short`.
-const GOLDEN: &str = include_str!("../../compression/golden/blob-1.txt");
+const GOLDEN: &str = include_str!("../../../golden/blob-1.txt");
 
 /// Log lines, which compress to about a quarter.
 pub(crate) fn text(len: usize, seed: u64) -> Vec<u8> {

@@ -5,7 +5,7 @@
 //! read again.
 
 use crc_fast::{CrcAlgorithm, Digest};
-use enfilade_core::api::record::ChecksumAlgorithm;
+use enfilade_meta::api::record::ChecksumAlgorithm;
 
 use super::crc64::Crc64;
 

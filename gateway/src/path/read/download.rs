@@ -8,7 +8,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use enfilade_core::api::key::ObjectKey;
+use enfilade_meta::api::key::ObjectKey;
 use futures::{StreamExt, stream};
 
 use super::get::{Reader, verified_inline};

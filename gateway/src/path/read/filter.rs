@@ -9,8 +9,8 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use enfilade_core::api::key::ObjectKey;
-use enfilade_core::api::level::Level;
+use enfilade_meta::api::key::ObjectKey;
+use enfilade_meta::api::level::Level;
 use enfilade_query::select::{Filtered, Request};
 use enfilade_storage_node::api::filter::is_acceptable;
 use tokio_util::task::AbortOnDropHandle;

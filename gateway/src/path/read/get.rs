@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use enfilade_core::api::key::ObjectKey;
-use enfilade_core::api::record::Place;
+use enfilade_meta::api::key::ObjectKey;
+use enfilade_meta::api::record::Place;
 use enfilade_placement::BlobId;
 use futures::FutureExt;
 use futures::future::BoxFuture;

@@ -14,8 +14,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use enfilade_core::api::key::ObjectKey;
-use enfilade_core::env;
+use enfilade_meta::api::key::ObjectKey;
+use enfilade_meta::env;
 use enfilade_placement::{BlobId, Volume};
 use enfilade_storage_node::api::error::ShardError;
 use enfilade_storage_node::api::read::{FragmentFault, FragmentRange, FragmentRead, ReadRequest};

@@ -13,12 +13,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use enfilade_core::api::MetadataClient;
-use enfilade_core::api::key::ObjectKey;
-use enfilade_core::api::record::{Blob, Extent, Place};
-use enfilade_core::api::root::{LedgerRange, LedgerRow, RootCommand};
-use enfilade_core::env::Env;
-use enfilade_core::workers::Supervisor;
+use enfilade_meta::api::MetadataClient;
+use enfilade_meta::api::key::ObjectKey;
+use enfilade_meta::api::record::{Blob, Extent, Place};
+use enfilade_meta::api::root::{LedgerRange, LedgerRow, RootCommand};
+use enfilade_meta::env::Env;
+use enfilade_meta::workers::Supervisor;
 use enfilade_placement::{BlobId, RequestId, VolumeId};
 use enfilade_storage_node::api::shape::Shape;
 use tokio::sync::{Mutex, mpsc};

@@ -4,10 +4,10 @@ use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
 
-use enfilade_core::api::MetadataClient;
-use enfilade_core::api::key::ObjectKey;
-use enfilade_core::api::query::BlobAt;
-use enfilade_core::api::record::{Blob, Content, ObjectRecord, Place, VersionKind};
+use enfilade_meta::api::MetadataClient;
+use enfilade_meta::api::key::ObjectKey;
+use enfilade_meta::api::query::BlobAt;
+use enfilade_meta::api::record::{Blob, Content, ObjectRecord, Place, VersionKind};
 use enfilade_placement::{BlobId, Stamp};
 
 use super::plan::{Group, Striped};

@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use enfilade_core::api::record::{Extent, Layout};
+use enfilade_meta::api::record::{Extent, Layout};
 use enfilade_placement::profile::UNIT_ALIGN;
 use enfilade_placement::{BlobId, Profile, VolumeId};
 use enfilade_storage_node::erasure::checksum::CHECKSUM_BLOCK_BYTES;

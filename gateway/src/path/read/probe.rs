@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use enfilade_core::api::key::ObjectKey;
+use enfilade_meta::api::key::ObjectKey;
 use enfilade_placement::Volume;
 use enfilade_storage_node::api::read::{FragmentFault, FragmentRange};
 use futures::future::join_all;

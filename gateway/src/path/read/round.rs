@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use enfilade_core::api::key::ObjectKey;
+use enfilade_meta::api::key::ObjectKey;
 use enfilade_placement::{EnclosureId, Volume};
 use enfilade_query::select::{Filtered, Request};
 use enfilade_storage_node::api::error::ShardError;

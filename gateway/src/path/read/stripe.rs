@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use enfilade_core::api::record::Layout;
+use enfilade_meta::api::record::Layout;
 use enfilade_storage_node::erasure::{Codec, ErasureError};
 
 use super::plan::StripePlan;

@@ -6,14 +6,14 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use enfilade_core::api::MetadataClient;
-use enfilade_core::api::heartbeat::GatewayHeartbeat;
-use enfilade_core::api::key::ObjectKey;
-use enfilade_core::api::level::Level;
-use enfilade_core::api::reads::{DataId, ReadReport};
-use enfilade_core::api::record::{Blob, Content};
-use enfilade_core::env::Env;
-use enfilade_core::workers::Supervisor;
+use enfilade_meta::api::MetadataClient;
+use enfilade_meta::api::heartbeat::GatewayHeartbeat;
+use enfilade_meta::api::key::ObjectKey;
+use enfilade_meta::api::level::Level;
+use enfilade_meta::api::reads::{DataId, ReadReport};
+use enfilade_meta::api::record::{Blob, Content};
+use enfilade_meta::env::Env;
+use enfilade_meta::workers::Supervisor;
 use enfilade_placement::GatewayId;
 use parking_lot::Mutex;
 
@@ -169,7 +169,7 @@ pub(crate) fn report(
 
 #[cfg(test)]
 mod tests {
-    use enfilade_core::api::record::Place;
+    use enfilade_meta::api::record::Place;
     use enfilade_placement::{BlobId, BucketId, ClusterId, Incarnation};
 
     use super::*;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use enfilade_core::api::class::{Class, Pool};
+use enfilade_meta::api::class::{Class, Pool};
 use enfilade_placement::{PoolId, VolumeKind};
 use futures::StreamExt as _;
 

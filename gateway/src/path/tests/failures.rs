@@ -2,12 +2,12 @@
 
 use std::time::{Duration, Instant};
 
-use enfilade_core::api::MetadataClient;
-use enfilade_core::api::command::{Conditions, KeyOp, WriteRequest};
-use enfilade_core::api::heartbeat::{DriveBeat, Heartbeat};
-use enfilade_core::api::record::{Content, Extent, Place};
-use enfilade_core::api::root::RootCommand;
-use enfilade_core::testing::eventually;
+use enfilade_meta::api::MetadataClient;
+use enfilade_meta::api::command::{Conditions, KeyOp, WriteRequest};
+use enfilade_meta::api::heartbeat::{DriveBeat, Heartbeat};
+use enfilade_meta::api::record::{Content, Extent, Place};
+use enfilade_meta::api::root::RootCommand;
+use enfilade_meta::testing::eventually;
 use enfilade_placement::{EnclosureId, EnclosureState, Epoch, RequestId, VolumeState};
 use enfilade_storage_node::api::error::ShardError;
 use futures::{FutureExt, StreamExt};

@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use enfilade_core::api::query::BlobAt;
-use enfilade_core::api::record::{Content, Layout, Place};
-use enfilade_core::api::root::RootCommand;
-use enfilade_core::env::Env;
-use enfilade_core::testing::fast_forward;
+use enfilade_meta::api::query::BlobAt;
+use enfilade_meta::api::record::{Content, Layout, Place};
+use enfilade_meta::api::root::RootCommand;
+use enfilade_meta::env::Env;
+use enfilade_meta::testing::fast_forward;
 use enfilade_placement::seed::SplitMix64;
 use enfilade_placement::{EnclosureId, Stamp};
 use enfilade_query::Error;

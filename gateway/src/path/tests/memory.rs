@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use enfilade_core::testing::{eventually, until};
+use enfilade_meta::testing::{eventually, until};
 use enfilade_storage_node::api::ShardClient;
 use enfilade_storage_node::api::read::InventoryRequest;
 use futures::{StreamExt, future, stream};

@@ -1,9 +1,9 @@
 //! Fragments that members should hold and do not.
 
-use enfilade_core::api::MetadataClient;
-use enfilade_core::api::record::Place;
-use enfilade_core::api::root::{LedgerRange, LedgerRow};
-use enfilade_core::testing::{check, until};
+use enfilade_meta::api::MetadataClient;
+use enfilade_meta::api::record::Place;
+use enfilade_meta::api::root::{LedgerRange, LedgerRow};
+use enfilade_meta::testing::{check, until};
 
 use super::{Cluster, content, noise, profile};
 use crate::path::types::ReadError;

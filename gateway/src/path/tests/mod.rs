@@ -16,16 +16,16 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use enfilade_core::api::MetadataClient;
-use enfilade_core::api::command::{Conditions, KeyOp, KeyReply, NewObject, WriteRequest};
-use enfilade_core::api::key::ObjectKey;
-use enfilade_core::api::memory::MemoryMetadata;
-use enfilade_core::api::query::BlobAt;
-use enfilade_core::api::record::{Attributes, Blob, Content, Place};
-use enfilade_core::api::root::{Addresses, Birth, RootCommand, RootReply};
-use enfilade_core::call::{Answer, Call};
-use enfilade_core::env::Env;
-use enfilade_core::testing::{FaultyMetadata, pace};
+use enfilade_meta::api::MetadataClient;
+use enfilade_meta::api::command::{Conditions, KeyOp, KeyReply, NewObject, WriteRequest};
+use enfilade_meta::api::key::ObjectKey;
+use enfilade_meta::api::memory::MemoryMetadata;
+use enfilade_meta::api::query::BlobAt;
+use enfilade_meta::api::record::{Attributes, Blob, Content, Place};
+use enfilade_meta::api::root::{Addresses, Birth, RootCommand, RootReply};
+use enfilade_meta::call::{Answer, Call};
+use enfilade_meta::env::Env;
+use enfilade_meta::testing::{FaultyMetadata, pace};
 pub(crate) use enfilade_placement::seed::noise;
 use enfilade_placement::{
     BucketId, ChainId, ClusterId, DriveId, EnclosureId, Generation, Incarnation, Profile,

@@ -1,10 +1,10 @@
 //! What is written, and how objects of many blobs are read.
 
 use bytes::Bytes;
-use enfilade_core::api::query::BlobAt;
-use enfilade_core::api::record::{ChecksumAlgorithm, Content, Layout, Place};
-use enfilade_core::api::root::RootCommand;
-use enfilade_core::testing::eventually;
+use enfilade_meta::api::query::BlobAt;
+use enfilade_meta::api::record::{ChecksumAlgorithm, Content, Layout, Place};
+use enfilade_meta::api::root::RootCommand;
+use enfilade_meta::testing::eventually;
 use enfilade_placement::Stamp;
 use enfilade_storage_node::api::ShardClient;
 use enfilade_storage_node::api::read::InventoryRequest;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use enfilade_core::testing::{eventually, fast_forward};
+use enfilade_meta::testing::{eventually, fast_forward};
 use futures::{StreamExt, TryStreamExt, future};
 
 use super::{Cluster, content, noise, profile};

@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use enfilade_core::api::record::Place;
-use enfilade_core::env::Env;
-use enfilade_core::testing::eventually;
+use enfilade_meta::api::record::Place;
+use enfilade_meta::env::Env;
+use enfilade_meta::testing::eventually;
 use enfilade_placement::EnclosureId;
 use enfilade_storage_node::api::error::ShardError;
 use enfilade_storage_node::client::hooked::{Call, Hook, hooked};

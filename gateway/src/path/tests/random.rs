@@ -1,7 +1,7 @@
 //! Random bodies, ranges and failures against the plain bytes.
 
-use enfilade_core::api::record::Layout;
-use enfilade_core::testing::{check, until};
+use enfilade_meta::api::record::Layout;
+use enfilade_meta::testing::{check, until};
 use enfilade_placement::Profile;
 use proptest::prelude::{
     Just, ProptestConfig, Strategy, any, prop_assert, prop_assert_eq, prop_oneof, proptest,

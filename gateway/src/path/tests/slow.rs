@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use enfilade_core::env::Env;
-use enfilade_core::testing::{eventually, fast_forward};
 use enfilade_crypto::DataKey;
 use enfilade_crypto::frame::Sealer;
+use enfilade_meta::env::Env;
+use enfilade_meta::testing::{eventually, fast_forward};
 use enfilade_placement::UploadId;
 use futures::{StreamExt, future, stream};
 use s3s::crypto::{Checksum as _, Md5};

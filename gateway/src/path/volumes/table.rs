@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use enfilade_core::api::root::RootView;
+use enfilade_meta::api::root::RootView;
 use enfilade_placement::{DriveId, Incarnation, Volume, VolumeId, VolumeKind};
 
 /// The inputs from which a table was built.

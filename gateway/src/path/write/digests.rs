@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use enfilade_core::api::record::ChecksumAlgorithm;
-use enfilade_core::env;
+use enfilade_meta::api::record::ChecksumAlgorithm;
+use enfilade_meta::env;
 use tokio::task::JoinHandle;
 
 use super::window::ended_early;

@@ -16,8 +16,8 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use crc_fast::Digest;
-use enfilade_core::api::record::ChecksumAlgorithm;
 use enfilade_crypto::frame::{FrameError, PLAIN_LEN, Sealer, plain_len, stored_len};
+use enfilade_meta::api::record::ChecksumAlgorithm;
 use enfilade_placement::VolumeKind;
 use enfilade_storage_node::pool::Buffer;
 use futures::{StreamExt, stream};

@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use enfilade_core::api::level::Level;
-use enfilade_core::api::record::{Blob, Place};
-use enfilade_core::api::root::RootView;
-use enfilade_core::env::Env;
-use enfilade_core::workers::Supervisor;
+use enfilade_meta::api::level::Level;
+use enfilade_meta::api::record::{Blob, Place};
+use enfilade_meta::api::root::RootView;
+use enfilade_meta::env::Env;
+use enfilade_meta::workers::Supervisor;
 use enfilade_placement::{BlobId, Volume, VolumeId};
 use enfilade_storage_node::api::append::{AppendHeader, AppendRequest};
 use enfilade_storage_node::api::{CommitMarks, Nodes};

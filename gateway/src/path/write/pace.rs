@@ -3,7 +3,7 @@
 //! As the share shrinks, a body first keeps fewer runs in flight, and then shortens its only run.
 //! Many bodies keep the drives busy without a pipeline, whereas every append has a fixed cost.
 
-use enfilade_core::env;
+use enfilade_meta::env;
 use enfilade_placement::Profile;
 use enfilade_storage_node::api::append::APPEND_BYTES_MAX;
 

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use enfilade_core::api::record::{Blob, Layout, Place};
+use enfilade_meta::api::record::{Blob, Layout, Place};
 use enfilade_placement::{BlobId, Profile, Volume, VolumeId, VolumeKind};
 use enfilade_storage_node::erasure::{Codec, ErasureError};
 use enfilade_storage_node::pool::Buffer;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use enfilade_core::api::record::Layout;
+use enfilade_meta::api::record::Layout;
 use enfilade_placement::VolumeId;
 use enfilade_storage_node::api::append::FragmentHeader;
 use enfilade_storage_node::erasure::checksum::fragment_checksums;

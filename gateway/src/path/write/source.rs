@@ -5,7 +5,7 @@ use std::ops::Deref;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use enfilade_core::env::Clock;
+use enfilade_meta::env::Clock;
 use enfilade_storage_node::pool::Buffer;
 use futures::{StreamExt, stream};
 

@@ -1,6 +1,6 @@
 //! Refuses a write whose storage class is full or has no volumes (PROTOCOLS 15).
 
-use enfilade_core::api::space::lacks_volumes_of;
+use enfilade_meta::api::space::lacks_volumes_of;
 use enfilade_placement::VolumeKind;
 
 use crate::path::Inner;

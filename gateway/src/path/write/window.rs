@@ -9,8 +9,8 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use enfilade_core::api::record::Extent;
-use enfilade_core::bugs::Bug;
+use enfilade_meta::api::record::Extent;
+use enfilade_meta::bugs::Bug;
 use enfilade_placement::{Volume, VolumeKind};
 use enfilade_storage_node::api::Owner;
 use enfilade_storage_node::api::error::ShardError;

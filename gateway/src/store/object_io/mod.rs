@@ -13,11 +13,11 @@ mod tests;
 
 use std::ops::Range;
 
-use enfilade_core::api::extension::{Compressed, Extension, Extensions};
-use enfilade_core::api::key::ObjectKey;
-use enfilade_core::api::query::FetchedObject;
 use enfilade_crypto::DataKey;
 use enfilade_crypto::frame::{Opener, Sealer};
+use enfilade_meta::api::extension::{Compressed, Extension, Extensions};
+use enfilade_meta::api::key::ObjectKey;
+use enfilade_meta::api::query::FetchedObject;
 use enfilade_placement::VolumeKind;
 
 use self::decompression::Part;

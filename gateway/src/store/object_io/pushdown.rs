@@ -6,8 +6,8 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use enfilade_core::api::key::ObjectKey;
-use enfilade_core::api::query::FetchedObject;
+use enfilade_meta::api::key::ObjectKey;
+use enfilade_meta::api::query::FetchedObject;
 use enfilade_query::select::{Filtered, Request};
 use futures::TryStreamExt;
 

@@ -3,12 +3,12 @@
 mod compressed;
 
 use bytes::Bytes;
-use enfilade_core::api::extension::{Encryption, ExtendedContent, KeySource};
-use enfilade_core::api::record::{
+use enfilade_crypto::frame::{FrameError, PLAIN_LEN, STORED_LEN, plain_len, stored_len};
+use enfilade_meta::api::extension::{Encryption, ExtendedContent, KeySource};
+use enfilade_meta::api::record::{
     Attributes, Blob, ChecksumAlgorithm, Content, ObjectRecord, VersionKind,
 };
-use enfilade_core::testing::eventually;
-use enfilade_crypto::frame::{FrameError, PLAIN_LEN, STORED_LEN, plain_len, stored_len};
+use enfilade_meta::testing::eventually;
 use enfilade_placement::{Stamp, UploadId};
 use futures::{StreamExt, TryStreamExt, future, stream};
 use s3s::crypto::{self, Checksum as _};
@@ -82,7 +82,7 @@ fn object(blobs: &[Blob]) -> FetchedObject {
         revision: 0,
         extensions: [encryption].into_iter().collect(),
         content: Content::Blobs(blobs.to_vec()),
-        residency: enfilade_core::api::residency::Residency::default(),
+        residency: enfilade_meta::api::residency::Residency::default(),
     };
     let record = ObjectRecord {
         stamp: Stamp::new(1),

@@ -5,10 +5,10 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use enfilade_core::api::MetadataClient;
-use enfilade_core::api::document::Documents;
-use enfilade_core::api::qos::{Allotments, BuiltIn, DemandReport, Milli, QosPolicy};
-use enfilade_core::env::{Clock, Env};
+use enfilade_meta::api::MetadataClient;
+use enfilade_meta::api::document::Documents;
+use enfilade_meta::api::qos::{Allotments, BuiltIn, DemandReport, Milli, QosPolicy};
+use enfilade_meta::env::{Clock, Env};
 use enfilade_placement::GatewayId;
 
 use super::metrics::USER_PREFIX;

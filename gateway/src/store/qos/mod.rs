@@ -18,10 +18,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use arc_swap::ArcSwapOption;
-use enfilade_core::api::MetadataClient;
-use enfilade_core::api::qos::BuiltIn;
-use enfilade_core::env::Env;
-use enfilade_core::workers::Supervisor;
+use enfilade_meta::api::MetadataClient;
+use enfilade_meta::api::qos::BuiltIn;
+use enfilade_meta::env::Env;
+use enfilade_meta::workers::Supervisor;
 use enfilade_placement::BucketId;
 use prometheus::Registry;
 use tokio_util::sync::CancellationToken;

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use enfilade_core::api::qos::{REQUEST_WORK, Resource};
-use enfilade_core::env::Clock;
+use enfilade_meta::api::qos::{REQUEST_WORK, Resource};
+use enfilade_meta::env::Clock;
 
 use super::tenant::Tenant;
 

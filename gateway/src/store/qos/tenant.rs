@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use enfilade_core::api::qos::{Demand, Milli, QosPolicy, Resource};
+use enfilade_meta::api::qos::{Demand, Milli, QosPolicy, Resource};
 use parking_lot::Mutex;
 
 use super::gate::Gate;

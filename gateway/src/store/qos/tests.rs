@@ -4,11 +4,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use enfilade_core::api::document::DocumentEdit;
-use enfilade_core::api::memory::MemoryMetadata;
-use enfilade_core::api::qos::QosPolicy;
-use enfilade_core::api::root::{Birth, RootCommand};
-use enfilade_core::testing::{FaultyMetadata, TestClock};
+use enfilade_meta::api::document::DocumentEdit;
+use enfilade_meta::api::memory::MemoryMetadata;
+use enfilade_meta::api::qos::QosPolicy;
+use enfilade_meta::api::root::{Birth, RootCommand};
+use enfilade_meta::testing::{FaultyMetadata, TestClock};
 use enfilade_placement::{ClusterId, EnclosureId, RequestId};
 use futures::{FutureExt, StreamExt, future, stream};
 use tokio::task::JoinSet;
@@ -289,7 +289,7 @@ async fn a_gateway_that_loses_contact_keeps_to_its_part_of_a_limit() {
     let mut fixture = Fixture::new(2048);
     fixture.set("a", bandwidth(4 * MIB)).await;
     let tenants = fixture.gateways[0].shared.tenants.load_full().unwrap();
-    let bytes = enfilade_core::api::qos::Resource::Bytes;
+    let bytes = enfilade_meta::api::qos::Resource::Bytes;
     let rate = || tenants.users["a"].gate(bytes).load().unwrap().0 / MIB as f64;
     assert_eq!(rate(), 2.0);
     fixture.load("a", [4, 0], 16);

@@ -1,11 +1,11 @@
 //! The usage that a write adds, and the usage that it replaces.
 
-use enfilade_core::api::command::Versioning;
-use enfilade_core::api::key::ObjectKey;
-use enfilade_core::api::query::PartsQuery;
-use enfilade_core::api::record::{VersionId, VersionKind};
-use enfilade_core::api::root::Bucket;
-use enfilade_core::api::{MetadataClient, Result};
+use enfilade_meta::api::command::Versioning;
+use enfilade_meta::api::key::ObjectKey;
+use enfilade_meta::api::query::PartsQuery;
+use enfilade_meta::api::record::{VersionId, VersionKind};
+use enfilade_meta::api::root::Bucket;
+use enfilade_meta::api::{MetadataClient, Result};
 use enfilade_placement::UploadId;
 
 use super::Amount;

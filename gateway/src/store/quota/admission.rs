@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use enfilade_core::api::command::{Outcome, WriteRequest};
-use enfilade_core::api::root::Bucket;
-use enfilade_core::api::{IsAbandoned, Result};
+use enfilade_meta::api::command::{Outcome, WriteRequest};
+use enfilade_meta::api::root::Bucket;
+use enfilade_meta::api::{IsAbandoned, Result};
 use tokio_util::sync::CancellationToken;
 
 use super::enforcer::Limit;

@@ -3,8 +3,8 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use enfilade_core::api::document::Documents;
-use enfilade_core::api::root::Bucket;
+use enfilade_meta::api::document::Documents;
+use enfilade_meta::api::root::Bucket;
 use enfilade_placement::units::ByteSize;
 use parking_lot::Mutex;
 use prometheus::{IntCounterVec, Registry};

@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use enfilade_core::api::Result;
+use enfilade_meta::api::Result;
 use tokio::sync::{Mutex, watch};
 
 use super::{Amount, Excess, Quota};

@@ -14,8 +14,8 @@ mod owners;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Add, Sub};
 
-use enfilade_core::api::document::Document;
-use enfilade_core::api::query::Usage;
+use enfilade_meta::api::document::Document;
+use enfilade_meta::api::query::Usage;
 use enfilade_placement::BucketId;
 use serde::{Deserialize, Serialize};
 

@@ -6,9 +6,9 @@
 use std::collections::{BTreeSet, HashMap};
 
 use bytes::Bytes;
-use enfilade_core::api::document::{DocumentKey, Documents};
-use enfilade_core::api::root::{Bucket, RootView};
 use enfilade_iam::{Caller, Directory, ROOT_ACCOUNT};
+use enfilade_meta::api::document::{DocumentKey, Documents};
+use enfilade_meta::api::root::{Bucket, RootView};
 use enfilade_placement::BucketId;
 
 use crate::store::owner::account_of;

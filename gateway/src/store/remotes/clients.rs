@@ -5,13 +5,13 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use enfilade_core::api::MetadataClient;
-use enfilade_core::api::document::{DocumentEdit, Documents};
-use enfilade_core::api::residency::RemoteId;
-use enfilade_core::api::root::RootCommand;
-use enfilade_core::env::{self, Env};
-use enfilade_core::workers::Supervisor;
 use enfilade_crypto::Keyring;
+use enfilade_meta::api::MetadataClient;
+use enfilade_meta::api::document::{DocumentEdit, Documents};
+use enfilade_meta::api::residency::RemoteId;
+use enfilade_meta::api::root::RootCommand;
+use enfilade_meta::env::{self, Env};
+use enfilade_meta::workers::Supervisor;
 use enfilade_placement::RequestId;
 use enfilade_remote::s3::S3Client;
 use enfilade_remote::webhook::Webhook;
@@ -526,7 +526,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_corrupt_download_of_the_marker_is_not_a_claim() {
-        enfilade_core::testing::pace();
+        enfilade_meta::testing::pace();
         assert_eq!(learnt(&["us"]).await.unwrap(), "us");
         assert_eq!(learnt(&["them"; 3]).await.unwrap(), "them");
         for corrupt in [&["u3", "us"][..], &["u3", "5s"], &["u3", "u3", "us"]] {

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use enfilade_core::api::residency::RemoteId;
+use enfilade_meta::api::residency::RemoteId;
 use enfilade_remote::{Account, Usage};
 use prometheus::{IntCounter, IntCounterVec, IntGaugeVec, Opts, Registry};
 

@@ -16,10 +16,10 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-use enfilade_core::api::document::{DocumentKey, Documents};
-use enfilade_core::api::residency::RemoteId;
-use enfilade_core::api::work::{RemoteUsage, WorkStatus};
 use enfilade_crypto::Keyring;
+use enfilade_meta::api::document::{DocumentKey, Documents};
+use enfilade_meta::api::residency::RemoteId;
+use enfilade_meta::api::work::{RemoteUsage, WorkStatus};
 use enfilade_remote::s3::S3Client;
 use enfilade_remote::{Credentials, Endpoint, Location, Meter, Options, RemoteError, TierStore};
 use serde::{Deserialize, Serialize};

@@ -1,7 +1,7 @@
 //! The name under which a cluster owns tiers, and the terms of its ownership (PROTOCOLS G).
 
-use enfilade_core::api::document::{DocumentKey, Documents};
-use enfilade_core::api::root::RootView;
+use enfilade_meta::api::document::{DocumentKey, Documents};
+use enfilade_meta::api::root::RootView;
 use enfilade_placement::Incarnation;
 
 use super::Remote;

@@ -10,11 +10,11 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use enfilade_core::api::MetadataClient;
-use enfilade_core::api::document::{DocumentEdit, DocumentKey, DocumentQuery};
-use enfilade_core::api::level::Level;
-use enfilade_core::api::root::{RootCommand, RootView};
-use enfilade_core::env::Env;
+use enfilade_meta::api::MetadataClient;
+use enfilade_meta::api::document::{DocumentEdit, DocumentKey, DocumentQuery};
+use enfilade_meta::api::level::Level;
+use enfilade_meta::api::root::{RootCommand, RootView};
+use enfilade_meta::env::Env;
 use enfilade_placement::RequestId;
 use enfilade_remote::{PROGRESS, RemoteError, TierStore};
 use parking_lot::Mutex;

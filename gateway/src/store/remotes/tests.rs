@@ -23,7 +23,7 @@ fn the_document_format_is_pinned() {
 
 #[test]
 fn the_settings_of_level_3_are_pinned() {
-    let golden = include_str!("../../tiering/golden/level3-remote.txt").trim_end();
+    let golden = include_str!("../../../golden/level3-remote.txt").trim_end();
     let remote: Remote = serde_json::from_str(golden).unwrap();
     assert!(remote.archives() && remote.options.trusted_checksum().is_some());
     assert_eq!(

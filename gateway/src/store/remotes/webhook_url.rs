@@ -84,7 +84,7 @@ impl Remote {
 
 #[cfg(test)]
 mod tests {
-    use enfilade_core::api::residency::RemoteId;
+    use enfilade_meta::api::residency::RemoteId;
 
     use super::*;
     use crate::store::remotes::RemoteKind;

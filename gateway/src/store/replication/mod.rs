@@ -6,14 +6,14 @@
 pub(crate) mod origin;
 
 use bytes::Bytes;
-use enfilade_core::api::command::Versioning;
-use enfilade_core::api::extension::ReplicaOrigin;
-use enfilade_core::api::key::ObjectKey;
-use enfilade_core::api::level::Level;
-use enfilade_core::api::record::{ObjectRecord, VersionId};
-use enfilade_core::api::residency::RemoteId;
-use enfilade_core::api::root::Bucket;
-use enfilade_core::api::work::{Message, Queue};
+use enfilade_meta::api::command::Versioning;
+use enfilade_meta::api::extension::ReplicaOrigin;
+use enfilade_meta::api::key::ObjectKey;
+use enfilade_meta::api::level::Level;
+use enfilade_meta::api::record::{ObjectRecord, VersionId};
+use enfilade_meta::api::residency::RemoteId;
+use enfilade_meta::api::root::Bucket;
+use enfilade_meta::api::work::{Message, Queue};
 use enfilade_placement::Stamp;
 
 use crate::store::rules::replication::{Rule, Rules};
@@ -245,7 +245,7 @@ mod tests {
 
     #[test]
     fn the_bodies_of_deletes_are_pinned_at_level_3() {
-        for line in include_str!("../../replication/level3-deletes.txt").lines() {
+        for line in include_str!("../../../golden/level3-deletes.txt").lines() {
             let (number, text) = line.split_once(' ').unwrap();
             let body = [&[number.parse::<u8>().unwrap()], text.as_bytes()].concat();
             let (intent, removal) = Intent::parse(&body).unwrap();

@@ -1,8 +1,8 @@
 //! The origin of a version, as it travels in headers, and the order of writes across sites.
 
-use enfilade_core::api::extension::ReplicaOrigin;
-use enfilade_core::api::record::ObjectRecord;
-use enfilade_core::bugs::Bug;
+use enfilade_meta::api::extension::ReplicaOrigin;
+use enfilade_meta::api::record::ObjectRecord;
+use enfilade_meta::bugs::Bug;
 use enfilade_placement::{BucketId, Stamp};
 use http::{HeaderMap, HeaderValue};
 

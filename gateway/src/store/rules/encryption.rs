@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use enfilade_core::api::extension::KeySource;
+use enfilade_meta::api::extension::KeySource;
 use http::{HeaderMap, HeaderValue};
 
 use crate::store::config::BucketConfig;

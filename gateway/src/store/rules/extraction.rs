@@ -1,10 +1,10 @@
 //! The extraction setting of a bucket.
 
-use enfilade_core::api::document::{DocumentEdit, DocumentKey, Documents};
-use enfilade_core::api::extension::{Extensions, KeySource};
-use enfilade_core::api::extracted::Extracted;
-use enfilade_core::api::record::{ObjectRecord, VersionKind};
 use enfilade_formats::EXTRACTOR_VERSION;
+use enfilade_meta::api::document::{DocumentEdit, DocumentKey, Documents};
+use enfilade_meta::api::extension::{Extensions, KeySource};
+use enfilade_meta::api::extracted::Extracted;
+use enfilade_meta::api::record::{ObjectRecord, VersionKind};
 use enfilade_placement::BucketId;
 use serde::{Deserialize, Serialize};
 

@@ -1,8 +1,8 @@
 //! The age at which inline objects move into volumes.
 
-use enfilade_core::api::document::{DocumentEdit, DocumentKey, Documents};
-use enfilade_core::api::level::Level;
-use enfilade_core::api::root::RootView;
+use enfilade_meta::api::document::{DocumentEdit, DocumentKey, Documents};
+use enfilade_meta::api::level::Level;
+use enfilade_meta::api::root::RootView;
 
 /// The age in days at which inline objects move, unless an operator has set another.
 pub const COLD_DAYS_DEFAULT: u32 = 30;

@@ -1,8 +1,8 @@
 //! The object lock configuration of a bucket, and the headers and documents that express a lock.
 
 use bytes::Bytes;
-use enfilade_core::api::document::OBJECT_LOCK;
-use enfilade_core::api::record::Lock;
+use enfilade_meta::api::document::OBJECT_LOCK;
+use enfilade_meta::api::record::Lock;
 use http::{HeaderMap, HeaderValue};
 
 use crate::store::config::BucketConfig;

@@ -12,7 +12,7 @@ pub(crate) mod tiering;
 
 use std::time::Duration;
 
-use enfilade_core::api::document::{DocumentEdit, DocumentKey, Documents};
+use enfilade_meta::api::document::{DocumentEdit, DocumentKey, Documents};
 
 /// The default and the maximum of [`day`].
 pub const REAL_DAY: Duration = Duration::from_secs(86_400);

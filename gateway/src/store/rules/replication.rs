@@ -1,6 +1,6 @@
 //! The replication configuration of a bucket. The stored document is the XML that was sent.
 
-use enfilade_core::api::document::{DocumentEdit, DocumentKey, Documents};
+use enfilade_meta::api::document::{DocumentEdit, DocumentKey, Documents};
 use enfilade_placement::BucketId;
 
 use crate::store::config::BucketConfig;

@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use enfilade_core::api::document::{DocumentEdit, DocumentKey, Documents};
-use enfilade_core::api::key::KEY_LEN_MAX;
-use enfilade_core::api::level::Level;
-use enfilade_core::api::record::{ObjectRecord, VersionKind};
-use enfilade_core::api::residency::RemoteId;
-use enfilade_core::api::root::Bucket;
+use enfilade_meta::api::document::{DocumentEdit, DocumentKey, Documents};
+use enfilade_meta::api::key::KEY_LEN_MAX;
+use enfilade_meta::api::level::Level;
+use enfilade_meta::api::record::{ObjectRecord, VersionKind};
+use enfilade_meta::api::residency::RemoteId;
+use enfilade_meta::api::root::Bucket;
 use enfilade_placement::BucketId;
 use serde::{Deserialize, Serialize};
 

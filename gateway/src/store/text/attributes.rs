@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use enfilade_core::api::record::{ChecksumAlgorithm, ObjectRecord};
+use enfilade_meta::api::record::{ChecksumAlgorithm, ObjectRecord};
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderValue};
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use enfilade_core::env::Env;
+use enfilade_meta::env::Env;
 
 /// The time without progress after which a job gives up a transfer.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(180);

@@ -4,8 +4,8 @@ use std::fmt;
 use std::ops::Range;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use enfilade_core::api::work::JobId;
 use enfilade_digest::crc::{CrcAlgorithm, Digest};
+use enfilade_meta::api::work::JobId;
 use enfilade_placement::{BucketId, ClusterId, Incarnation, Stamp};
 use enfilade_remote::{Listed, RemoteError, TierStore};
 use futures::{StreamExt, TryStreamExt, stream};
@@ -32,7 +32,7 @@ const MAGIC: [u8; 8] = *b"ENFTIER\x01";
 const TRAILER_FIXED: u64 = 8 + 8 + 2 + 8 + 8;
 
 /// The longest trailer.
-const TRAILER_MAX: u64 = TRAILER_FIXED + enfilade_core::api::key::KEY_LEN_MAX as u64;
+const TRAILER_MAX: u64 = TRAILER_FIXED + enfilade_meta::api::key::KEY_LEN_MAX as u64;
 
 /// Chunks of one copy that are deleted at the same time.
 pub(crate) const DELETES_IN_FLIGHT: usize = 8;

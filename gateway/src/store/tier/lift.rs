@@ -1,8 +1,8 @@
 //! The message that a lock was lifted from a version with an inherited copy (PROTOCOLS G).
 
-use enfilade_core::api::record::{Lock, ObjectRecord};
-use enfilade_core::api::residency::RemoteCopy;
-use enfilade_core::api::work::{Item, Message, Queue};
+use enfilade_meta::api::record::{Lock, ObjectRecord};
+use enfilade_meta::api::residency::RemoteCopy;
+use enfilade_meta::api::work::{Item, Message, Queue};
 use serde::{Deserialize, Serialize};
 
 use super::is_ours;
@@ -65,7 +65,7 @@ mod tests {
                 legal_hold: true,
             },
         };
-        let golden = include_str!("../../tiering/golden/level3-lift.txt");
+        let golden = include_str!("../../../golden/level3-lift.txt");
         assert_eq!(lift.encode(), golden.trim_end().as_bytes());
     }
 }

@@ -11,9 +11,9 @@ pub(crate) mod shared;
 mod source;
 pub(crate) mod transfers;
 
-use enfilade_core::api::level::Level;
-use enfilade_core::api::record::ObjectRecord;
-use enfilade_core::api::residency::RemoteId;
+use enfilade_meta::api::level::Level;
+use enfilade_meta::api::record::ObjectRecord;
+use enfilade_meta::api::residency::RemoteId;
 use enfilade_remote::RemoteError;
 
 use self::format::CopyName;

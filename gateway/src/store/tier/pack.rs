@@ -340,7 +340,7 @@ mod tests {
     fn the_name_of_a_tombstone_gives_its_members() {
         let slots = Slots::from_iter([0, 9, 255]);
         let shared = shared_tombstone(PACK, slots);
-        let golden = include_str!("../../tiering/golden/level4-tombstone.txt");
+        let golden = include_str!("../../../golden/level4-tombstone.txt");
         assert_eq!(shared, golden.trim_end());
         assert_eq!(released_by(&shared), slots);
         let own = Component::Tombstone.object(&member_name(PACK, 7));
@@ -355,7 +355,7 @@ mod tests {
     fn the_format_is_pinned_and_every_change_to_a_table_is_noticed() {
         let entry = |slot, text: &'static str| (slot, (text.into(), crc64(&[text.as_bytes()])));
         let object = Part::Data.encode(PACK, 9, &[entry(0, "ab"), entry(255, "c")].into());
-        let golden = include_str!("../../tiering/golden/level3-pack.txt");
+        let golden = include_str!("../../../golden/level3-pack.txt");
         let ends = [&object[..28], &object[TABLE_LEN - 20..]].map(hex::encode);
         assert_eq!(format!("{}\n{}\n", ends[0], ends[1]), golden);
         let table = Part::Data.decode(PACK, &object).unwrap();

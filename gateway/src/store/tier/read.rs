@@ -6,10 +6,10 @@ use std::ops::Range;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use enfilade_core::api::key::ObjectKey;
-use enfilade_core::api::query::FetchedObject;
-use enfilade_core::api::record::ObjectRecord;
-use enfilade_core::api::residency::{CopyState, RemoteCopy, RemoteId};
+use enfilade_meta::api::key::ObjectKey;
+use enfilade_meta::api::query::FetchedObject;
+use enfilade_meta::api::record::ObjectRecord;
+use enfilade_meta::api::residency::{CopyState, RemoteCopy, RemoteId};
 use enfilade_remote::{RemoteError, TierStore};
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt, TryStreamExt};

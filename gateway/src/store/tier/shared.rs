@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use enfilade_core::api::residency::RemoteId;
+use enfilade_meta::api::residency::RemoteId;
 use enfilade_remote::{RemoteError, Stored, TierStore};
 use parking_lot::Mutex;
 use tokio::sync::OnceCell;

@@ -7,9 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use enfilade_core::api::key::ObjectKey;
-use enfilade_core::api::record::ObjectRecord;
-use enfilade_core::api::residency::RemoteCopy;
+use enfilade_meta::api::key::ObjectKey;
+use enfilade_meta::api::record::ObjectRecord;
+use enfilade_meta::api::residency::RemoteCopy;
 use enfilade_remote::s3::S3Client;
 use enfilade_remote::{ByteStream, RemoteError};
 use futures::{StreamExt as _, TryStreamExt as _, stream};

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use enfilade_core::api::residency::RemoteId;
+use enfilade_meta::api::residency::RemoteId;
 use enfilade_placement::BucketId;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use enfilade_core::api::key::ObjectKey;
-use enfilade_core::api::level::Level;
-use enfilade_core::api::root::Bucket;
-use enfilade_core::api::work::{Item, OutboxEntry, Queue, ScannedVersion, TaskOp};
+use enfilade_meta::api::key::ObjectKey;
+use enfilade_meta::api::level::Level;
+use enfilade_meta::api::root::Bucket;
+use enfilade_meta::api::work::{Item, OutboxEntry, Queue, ScannedVersion, TaskOp};
 use enfilade_placement::BucketId;
 
 use super::version::settle;

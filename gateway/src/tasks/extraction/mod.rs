@@ -7,7 +7,7 @@ mod job;
 mod setting;
 mod version;
 
-use enfilade_core::api::document::Documents;
+use enfilade_meta::api::document::Documents;
 
 pub(crate) use self::job::handler;
 pub use self::setting::{Change, Jobs};

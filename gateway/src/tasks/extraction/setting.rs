@@ -1,9 +1,9 @@
 //! A change to the extraction setting of a bucket, and the jobs that it starts and ends.
 
-use enfilade_core::api::MetadataClient;
-use enfilade_core::api::document::{DocumentKey, Documents};
-use enfilade_core::api::work::JobId;
-use enfilade_core::env::Env;
+use enfilade_meta::api::MetadataClient;
+use enfilade_meta::api::document::{DocumentKey, Documents};
+use enfilade_meta::api::work::JobId;
+use enfilade_meta::env::Env;
 use enfilade_placement::BucketId;
 
 use crate::jobs::{self, JobError, JobSpec};

@@ -5,14 +5,14 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
-use enfilade_core::api::command::Refusal;
-use enfilade_core::api::extension::Amendment;
-use enfilade_core::api::extracted::{ERROR_FIELD, EXTRACTED_MAX, Extracted, FieldValue};
-use enfilade_core::api::key::ObjectKey;
-use enfilade_core::api::query::FetchedObject;
-use enfilade_core::api::root::Bucket;
 use enfilade_crypto::DataKey;
 use enfilade_formats::{self as formats, EXTRACTOR_VERSION, Failure, Source, SourceError};
+use enfilade_meta::api::command::Refusal;
+use enfilade_meta::api::extension::Amendment;
+use enfilade_meta::api::extracted::{ERROR_FIELD, EXTRACTED_MAX, Extracted, FieldValue};
+use enfilade_meta::api::key::ObjectKey;
+use enfilade_meta::api::query::FetchedObject;
+use enfilade_meta::api::root::Bucket;
 use enfilade_placement::Stamp;
 use futures::TryStreamExt as _;
 

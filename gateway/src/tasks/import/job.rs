@@ -2,13 +2,13 @@
 
 use std::sync::atomic::AtomicU32;
 
-use enfilade_core::api::command::{ImportAs, KeyOp, Versioning};
-use enfilade_core::api::document::{DocumentEdit, DocumentKey, OBJECT_LOCK};
-use enfilade_core::api::extension::StoredClass;
-use enfilade_core::api::key::ObjectKey;
-use enfilade_core::api::record::{Lock, ObjectRecord};
-use enfilade_core::api::residency::RemoteId;
-use enfilade_core::api::root::{Bucket, RootCommand};
+use enfilade_meta::api::command::{ImportAs, KeyOp, Versioning};
+use enfilade_meta::api::document::{DocumentEdit, DocumentKey, OBJECT_LOCK};
+use enfilade_meta::api::extension::StoredClass;
+use enfilade_meta::api::key::ObjectKey;
+use enfilade_meta::api::record::{Lock, ObjectRecord};
+use enfilade_meta::api::residency::RemoteId;
+use enfilade_meta::api::root::{Bucket, RootCommand};
 use enfilade_placement::BucketId;
 use enfilade_remote::s3::{Cursor, Entry};
 use futures::{StreamExt as _, TryStreamExt as _, stream};

@@ -15,15 +15,15 @@ mod version;
 use std::time::Duration;
 
 use bytes::Bytes;
-use enfilade_core::api::MetadataClient;
-use enfilade_core::api::command::Versioning;
-use enfilade_core::api::document::{Document, DocumentEdit, DocumentKey, Documents};
-use enfilade_core::api::residency::RemoteId;
-use enfilade_core::api::root::{Bucket, RootCommand, RootRefusal};
-use enfilade_core::api::work::JobId;
-use enfilade_core::client::documents::DocumentCache;
-use enfilade_core::env::Env;
 use enfilade_iam::ROOT_ACCOUNT;
+use enfilade_meta::api::MetadataClient;
+use enfilade_meta::api::command::Versioning;
+use enfilade_meta::api::document::{Document, DocumentEdit, DocumentKey, Documents};
+use enfilade_meta::api::residency::RemoteId;
+use enfilade_meta::api::root::{Bucket, RootCommand, RootRefusal};
+use enfilade_meta::api::work::JobId;
+use enfilade_meta::client::documents::DocumentCache;
+use enfilade_meta::env::Env;
 use enfilade_placement::{BucketId, RequestId};
 use serde::{Deserialize, Serialize};
 

@@ -6,11 +6,11 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use enfilade_core::api::document::OBJECT_LOCK;
-use enfilade_core::api::extension::{Encryption, KeySource};
-use enfilade_core::api::level::Level;
-use enfilade_core::api::record::Lock;
 use enfilade_crypto::DataKey;
+use enfilade_meta::api::document::OBJECT_LOCK;
+use enfilade_meta::api::extension::{Encryption, KeySource};
+use enfilade_meta::api::level::Level;
+use enfilade_meta::api::record::Lock;
 use enfilade_remote::RemoteError;
 use enfilade_remote::s3::{Entry, S3Client};
 use http::HeaderMap;

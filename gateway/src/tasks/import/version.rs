@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use enfilade_core::api::extension::{Extension, Extensions, StoredClass};
-use enfilade_core::api::key::KEY_LEN_MAX;
-use enfilade_core::api::record::{Attributes, Content, ObjectRecord, VersionKind};
-use enfilade_core::api::residency::{CopyState, RemoteCopy, RemoteId, Residency};
+use enfilade_meta::api::extension::{Extension, Extensions, StoredClass};
+use enfilade_meta::api::key::KEY_LEN_MAX;
+use enfilade_meta::api::record::{Attributes, Content, ObjectRecord, VersionKind};
+use enfilade_meta::api::residency::{CopyState, RemoteCopy, RemoteId, Residency};
 use enfilade_placement::Stamp;
 use enfilade_remote::RemoteError;
 use enfilade_remote::s3::{Cursor, Entry, Page, S3Client};

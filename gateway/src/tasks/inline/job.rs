@@ -1,12 +1,12 @@
 //! The scan that finds cold small blobs, and the move of an inline one. Those with the shortened
 //! code get the full code.
 
-use enfilade_core::api::extension::{Amendment, NewContent};
-use enfilade_core::api::key::ObjectKey;
-use enfilade_core::api::query::BlobAt;
-use enfilade_core::api::record::{Blob, ObjectRecord, Place};
-use enfilade_core::api::root::Bucket;
-use enfilade_core::api::work::ScannedVersion;
+use enfilade_meta::api::extension::{Amendment, NewContent};
+use enfilade_meta::api::key::ObjectKey;
+use enfilade_meta::api::query::BlobAt;
+use enfilade_meta::api::record::{Blob, ObjectRecord, Place};
+use enfilade_meta::api::root::Bucket;
+use enfilade_meta::api::work::ScannedVersion;
 use enfilade_placement::BucketId;
 use futures::{StreamExt as _, stream};
 

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use enfilade_core::api::class::BucketStorage;
-use enfilade_core::api::extension::StoredClass;
-use enfilade_core::api::key::ObjectKey;
-use enfilade_core::api::record::{ObjectRecord, VersionKind};
-use enfilade_core::api::root::Bucket;
-use enfilade_core::api::work::{Item, OutboxEntry, Queue, ScannedVersion};
+use enfilade_meta::api::class::BucketStorage;
+use enfilade_meta::api::extension::StoredClass;
+use enfilade_meta::api::key::ObjectKey;
+use enfilade_meta::api::record::{ObjectRecord, VersionKind};
+use enfilade_meta::api::root::Bucket;
+use enfilade_meta::api::work::{Item, OutboxEntry, Queue, ScannedVersion};
 use enfilade_placement::{BucketId, VolumeKind};
 use futures::stream::{self, StreamExt as _, TryStreamExt as _};
 

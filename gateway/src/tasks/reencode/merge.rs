@@ -6,8 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use enfilade_core::api::key::ObjectKey;
-use enfilade_core::api::query::VersionsQuery;
+use enfilade_meta::api::key::ObjectKey;
+use enfilade_meta::api::query::VersionsQuery;
 use enfilade_placement::{BlobId, Volume, VolumeId, VolumeState};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 

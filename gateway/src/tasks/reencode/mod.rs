@@ -9,8 +9,8 @@ mod merge;
 mod redundancy;
 mod version;
 
-use enfilade_core::api::extension::StoredClass;
-use enfilade_core::api::record::{Blob, Layout, ObjectRecord, Place, VersionKind};
+use enfilade_meta::api::extension::StoredClass;
+use enfilade_meta::api::record::{Blob, Layout, ObjectRecord, Place, VersionKind};
 use enfilade_placement::{BlobId, Profile, VolumeKind};
 use enfilade_storage_node::api::shape::Shape;
 

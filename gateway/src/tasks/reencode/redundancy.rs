@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use enfilade_core::api::key::ObjectKey;
-use enfilade_core::api::query::{BlobAt, PAGE_MAX};
-use enfilade_core::api::record::{ObjectRecord, Place};
-use enfilade_core::api::root::{LedgerQuery, LedgerRange};
+use enfilade_meta::api::key::ObjectKey;
+use enfilade_meta::api::query::{BlobAt, PAGE_MAX};
+use enfilade_meta::api::record::{ObjectRecord, Place};
+use enfilade_meta::api::root::{LedgerQuery, LedgerRange};
 use enfilade_placement::spread::violations;
 use enfilade_placement::tolerance::Tolerance;
 use enfilade_placement::{BlobId, DriveId, EnclosureState, Volume, VolumeId};

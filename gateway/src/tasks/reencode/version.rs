@@ -7,11 +7,11 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
-use enfilade_core::api::extension::{Amendment, Extension, NewContent, StoredClass};
-use enfilade_core::api::query::BlobAt;
-use enfilade_core::api::record::{Blob, ObjectRecord, Place, VersionKind};
-use enfilade_core::api::root::Bucket;
-use enfilade_core::bugs::Bug;
+use enfilade_meta::api::extension::{Amendment, Extension, NewContent, StoredClass};
+use enfilade_meta::api::query::BlobAt;
+use enfilade_meta::api::record::{Blob, ObjectRecord, Place, VersionKind};
+use enfilade_meta::api::root::Bucket;
+use enfilade_meta::bugs::Bug;
 use enfilade_placement::{VolumeId, VolumeKind};
 
 use super::redundancy::blobs_of;

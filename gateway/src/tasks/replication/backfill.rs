@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use enfilade_core::api::record::ObjectRecord;
-use enfilade_core::api::residency::{RemoteId, ReplicationState};
-use enfilade_core::api::root::Bucket;
-use enfilade_core::api::work::{Queue, ScannedVersion};
+use enfilade_meta::api::record::ObjectRecord;
+use enfilade_meta::api::residency::{RemoteId, ReplicationState};
+use enfilade_meta::api::root::Bucket;
+use enfilade_meta::api::work::{Queue, ScannedVersion};
 use enfilade_placement::BucketId;
 
 use super::local::LocalKey;

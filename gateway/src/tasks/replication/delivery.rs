@@ -6,13 +6,13 @@
 
 use std::collections::BTreeMap;
 
-use enfilade_core::api::command::Refusal;
-use enfilade_core::api::extension::ReplicaOrigin;
-use enfilade_core::api::query::FetchedObject;
-use enfilade_core::api::record::{ObjectRecord, VersionKind};
-use enfilade_core::api::residency::ReplicationState;
-use enfilade_core::api::root::Bucket;
-use enfilade_core::api::work::VersionSummary;
+use enfilade_meta::api::command::Refusal;
+use enfilade_meta::api::extension::ReplicaOrigin;
+use enfilade_meta::api::query::FetchedObject;
+use enfilade_meta::api::record::{ObjectRecord, VersionKind};
+use enfilade_meta::api::residency::ReplicationState;
+use enfilade_meta::api::root::Bucket;
+use enfilade_meta::api::work::VersionSummary;
 use enfilade_placement::Stamp;
 use http::HeaderMap;
 

@@ -4,9 +4,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::UNIX_EPOCH;
 
 use bytes::Bytes;
-use enfilade_core::api::extension::ReplicaOrigin;
-use enfilade_core::api::record::ObjectRecord;
-use enfilade_core::api::residency::RemoteId;
+use enfilade_meta::api::extension::ReplicaOrigin;
+use enfilade_meta::api::record::ObjectRecord;
+use enfilade_meta::api::residency::RemoteId;
 use enfilade_remote::s3::S3Client;
 use enfilade_remote::{RemoteError, RemoteFailure};
 use http::header::{CONTENT_LENGTH, IF_MATCH, IF_NONE_MATCH};

@@ -1,12 +1,12 @@
 //! One key of a source bucket: its versions, and their replication states.
 
-use enfilade_core::api::command::Refusal;
-use enfilade_core::api::extension::Amendment;
-use enfilade_core::api::key::ObjectKey;
-use enfilade_core::api::query::{FetchedObject, VersionsQuery};
-use enfilade_core::api::record::ObjectRecord;
-use enfilade_core::api::residency::{RemoteId, ReplicationState};
-use enfilade_core::api::root::Bucket;
+use enfilade_meta::api::command::Refusal;
+use enfilade_meta::api::extension::Amendment;
+use enfilade_meta::api::key::ObjectKey;
+use enfilade_meta::api::query::{FetchedObject, VersionsQuery};
+use enfilade_meta::api::record::ObjectRecord;
+use enfilade_meta::api::residency::{RemoteId, ReplicationState};
+use enfilade_meta::api::root::Bucket;
 use enfilade_placement::Stamp;
 
 use super::queue::refused;

@@ -12,10 +12,10 @@ mod sharing;
 mod tags;
 mod upload;
 
-use enfilade_core::api::document::Documents;
-use enfilade_core::api::record::{ObjectRecord, VersionKind};
-use enfilade_core::api::residency::{RemoteId, ReplicationState};
-use enfilade_core::api::work::Queue;
+use enfilade_meta::api::document::Documents;
+use enfilade_meta::api::record::{ObjectRecord, VersionKind};
+use enfilade_meta::api::residency::{RemoteId, ReplicationState};
+use enfilade_meta::api::work::Queue;
 use enfilade_placement::BucketId;
 
 pub use self::sharing::overlaps;

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use enfilade_core::api::command::Refusal;
-use enfilade_core::api::document::{DocumentKey, Documents};
-use enfilade_core::api::record::VersionKind;
-use enfilade_core::api::residency::RemoteId;
-use enfilade_core::api::root::Bucket;
-use enfilade_core::api::work::{Item, OutboxEntry, Queue, TaskOp, VersionSummary};
+use enfilade_meta::api::command::Refusal;
+use enfilade_meta::api::document::{DocumentKey, Documents};
+use enfilade_meta::api::record::VersionKind;
+use enfilade_meta::api::residency::RemoteId;
+use enfilade_meta::api::root::Bucket;
+use enfilade_meta::api::work::{Item, OutboxEntry, Queue, TaskOp, VersionSummary};
 use enfilade_placement::BucketId;
 
 use super::delivery::Delivery;

@@ -3,9 +3,9 @@
 //! The record of a deleted version is gone when its message is delivered, so from cluster level 3
 //! the message says which write the version was.
 
-use enfilade_core::api::extension::ReplicaOrigin;
-use enfilade_core::api::record::VersionKind;
-use enfilade_core::api::work::VersionSummary;
+use enfilade_meta::api::extension::ReplicaOrigin;
+use enfilade_meta::api::record::VersionKind;
+use enfilade_meta::api::work::VersionSummary;
 
 use super::delivery::Delivery;
 use super::destination::{Current, Replica};

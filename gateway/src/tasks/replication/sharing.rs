@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use enfilade_core::api::document::Documents;
-use enfilade_core::api::root::{Bucket, RootView};
+use enfilade_meta::api::document::Documents;
+use enfilade_meta::api::root::{Bucket, RootView};
 use enfilade_remote::Location;
 
 use super::delivery::Delivery;

@@ -3,7 +3,7 @@
 //! From level 3, a change is dated by the site that a client sent it to, and the date travels with
 //! the tags. Undated tags count as time 0. The greater pair of time and tags wins at every site.
 
-use enfilade_core::api::record::ObjectRecord;
+use enfilade_meta::api::record::ObjectRecord;
 use http::HeaderMap;
 
 use super::delivery::Delivery;

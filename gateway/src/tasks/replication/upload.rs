@@ -5,9 +5,9 @@ use std::ops::Range;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::{Bytes, BytesMut};
-use enfilade_core::api::extension::{KeySource, ReplicaOrigin};
-use enfilade_core::api::query::FetchedObject;
-use enfilade_core::api::record::{ChecksumAlgorithm, ChecksumScope, ObjectRecord};
+use enfilade_meta::api::extension::{KeySource, ReplicaOrigin};
+use enfilade_meta::api::query::FetchedObject;
+use enfilade_meta::api::record::{ChecksumAlgorithm, ChecksumScope, ObjectRecord};
 use futures::StreamExt as _;
 use http::{HeaderMap, HeaderName, HeaderValue};
 

@@ -3,10 +3,10 @@
 //! The stored bytes are copied as they are, with their wrapped key and their parts. The copy thus
 //! has the same ETag and checksum, and needs no key, not even a customer's.
 
-use enfilade_core::api::command::{ChosenPart, KeyOp, NewObject};
-use enfilade_core::api::extension::{Compressed, Extension, Extensions};
-use enfilade_core::api::query::FetchedObject;
-use enfilade_core::api::record::{Attributes, Lock, ObjectRecord, PartRecord};
+use enfilade_meta::api::command::{ChosenPart, KeyOp, NewObject};
+use enfilade_meta::api::extension::{Compressed, Extension, Extensions};
+use enfilade_meta::api::query::FetchedObject;
+use enfilade_meta::api::record::{Attributes, Lock, ObjectRecord, PartRecord};
 use enfilade_placement::{UploadId, VolumeKind};
 use futures::StreamExt as _;
 

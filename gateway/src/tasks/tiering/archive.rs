@@ -6,8 +6,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use enfilade_core::api::record::ObjectRecord;
-use enfilade_core::api::residency::{CopyState, RemoteCopy, Restore};
+use enfilade_meta::api::record::ObjectRecord;
+use enfilade_meta::api::residency::{CopyState, RemoteCopy, Restore};
 use enfilade_remote::{Access, RemoteError};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use tokio::sync::OnceCell;

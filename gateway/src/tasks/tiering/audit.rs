@@ -3,13 +3,13 @@
 use std::collections::HashSet;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use enfilade_core::api::command::Refusal;
-use enfilade_core::api::extension::Amendment;
-use enfilade_core::api::key::ObjectKey;
-use enfilade_core::api::record::ObjectRecord;
-use enfilade_core::api::residency::{CopyState, RemoteCopy, RemoteId};
-use enfilade_core::api::root::Bucket;
-use enfilade_core::api::work::{Queue, ScannedVersion};
+use enfilade_meta::api::command::Refusal;
+use enfilade_meta::api::extension::Amendment;
+use enfilade_meta::api::key::ObjectKey;
+use enfilade_meta::api::record::ObjectRecord;
+use enfilade_meta::api::residency::{CopyState, RemoteCopy, RemoteId};
+use enfilade_meta::api::root::Bucket;
+use enfilade_meta::api::work::{Queue, ScannedVersion};
 use enfilade_placement::Stamp;
 use enfilade_remote::TierStore;
 use futures::{StreamExt as _, TryStreamExt as _, stream};

@@ -1,6 +1,6 @@
 //! Checks the data of a copy on its tier, with as few downloads as the caller allows.
 
-use enfilade_core::api::residency::RemoteId;
+use enfilade_meta::api::residency::RemoteId;
 use enfilade_remote::{Access, Listed, RemoteError, Seal, Stored, TierStore};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 

@@ -3,9 +3,9 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use enfilade_core::api::key::ObjectKey;
-use enfilade_core::api::residency::RemoteId;
-use enfilade_core::api::root::Bucket;
+use enfilade_meta::api::key::ObjectKey;
+use enfilade_meta::api::residency::RemoteId;
+use enfilade_meta::api::root::Bucket;
 use enfilade_placement::Stamp;
 use enfilade_remote::TierStore;
 use futures::TryStreamExt;

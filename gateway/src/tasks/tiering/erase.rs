@@ -6,8 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use enfilade_core::api::level::Level;
-use enfilade_core::api::residency::RemoteId;
+use enfilade_meta::api::level::Level;
+use enfilade_meta::api::residency::RemoteId;
 use enfilade_remote::{RemoteError, TierStore};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use bytes::{Buf as _, Bytes};
-use enfilade_core::api::record::ObjectRecord;
-use enfilade_core::api::residency::{CopyState, RemoteCopy};
-use enfilade_core::api::root::Bucket;
+use enfilade_meta::api::record::ObjectRecord;
+use enfilade_meta::api::residency::{CopyState, RemoteCopy};
+use enfilade_meta::api::root::Bucket;
 use enfilade_remote::{Access, RestoreSpeed, Seal};
 
 use super::archive::last_chunk;

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use enfilade_core::api::key::ObjectKey;
-use enfilade_core::api::residency::{RemoteId, Restore};
-use enfilade_core::api::work::{Item, OutboxEntry, Queue};
-use enfilade_core::bugs::Bug;
+use enfilade_meta::api::key::ObjectKey;
+use enfilade_meta::api::residency::{RemoteId, Restore};
+use enfilade_meta::api::work::{Item, OutboxEntry, Queue};
+use enfilade_meta::bugs::Bug;
 
 use super::erase::{delete_pack_if_empty, erase, erase_if_released, release};
 use super::inventory::{has_lasting, outlives_release};

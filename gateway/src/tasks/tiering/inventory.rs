@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 
 use bytes::Bytes;
-use enfilade_core::api::key::ObjectKey;
-use enfilade_core::api::record::{ObjectRecord, VersionId};
-use enfilade_core::api::residency::{CopyState, RemoteId};
-use enfilade_core::api::root::{Bucket, RootView};
-use enfilade_core::api::work::{Item, Queue};
+use enfilade_meta::api::key::ObjectKey;
+use enfilade_meta::api::record::{ObjectRecord, VersionId};
+use enfilade_meta::api::residency::{CopyState, RemoteId};
+use enfilade_meta::api::root::{Bucket, RootView};
+use enfilade_meta::api::work::{Item, Queue};
 use enfilade_placement::{BucketId, PartitionId, Stamp};
 use enfilade_remote::{Listed, RemoteError, TierStore};
 use futures::{StreamExt, TryStreamExt, stream};
@@ -559,7 +559,7 @@ pub(super) async fn has_lasting(
 
 #[cfg(test)]
 mod tests {
-    use enfilade_core::api::work::JobId;
+    use enfilade_meta::api::work::JobId;
     use enfilade_placement::{ClusterId, Incarnation};
     use enfilade_remote::{Credentials, Location};
 

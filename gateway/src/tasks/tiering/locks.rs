@@ -3,10 +3,10 @@
 //! A record without the lock of its manifest has either missed what a former owner set, or was
 //! unlocked by a client. Only the second comes with a [`Lift`] in the queue of manifests.
 
-use enfilade_core::api::key::ObjectKey;
-use enfilade_core::api::record::Lock;
-use enfilade_core::api::residency::RemoteId;
-use enfilade_core::api::work::{OutboxEntry, Queue};
+use enfilade_meta::api::key::ObjectKey;
+use enfilade_meta::api::record::Lock;
+use enfilade_meta::api::residency::RemoteId;
+use enfilade_meta::api::work::{OutboxEntry, Queue};
 use enfilade_placement::Stamp;
 
 use super::inventory::{exists, insist};

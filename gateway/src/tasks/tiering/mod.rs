@@ -30,12 +30,12 @@ mod tests;
 mod undone;
 mod upload;
 
-use enfilade_core::api::error::MetadataError;
-use enfilade_core::api::key::ObjectKey;
-use enfilade_core::api::query::FetchedObject;
-use enfilade_core::api::record::ObjectRecord;
-use enfilade_core::api::residency::{CopyState, RemoteCopy, RemoteId};
-use enfilade_core::api::root::Bucket;
+use enfilade_meta::api::error::MetadataError;
+use enfilade_meta::api::key::ObjectKey;
+use enfilade_meta::api::query::FetchedObject;
+use enfilade_meta::api::record::ObjectRecord;
+use enfilade_meta::api::residency::{CopyState, RemoteCopy, RemoteId};
+use enfilade_meta::api::root::Bucket;
 use enfilade_placement::{BucketId, Stamp};
 use enfilade_remote::{RemoteError, TierStore};
 

@@ -1,10 +1,10 @@
 //! The job that premigrates, migrates or recalls versions on request.
 
-use enfilade_core::api::record::{ObjectRecord, VersionKind};
-use enfilade_core::api::residency::{CopyState, RemoteCopy, RemoteId};
-use enfilade_core::api::root::Bucket;
-use enfilade_core::api::search::Condition;
-use enfilade_core::api::work::ScannedVersion;
+use enfilade_meta::api::record::{ObjectRecord, VersionKind};
+use enfilade_meta::api::residency::{CopyState, RemoteCopy, RemoteId};
+use enfilade_meta::api::root::Bucket;
+use enfilade_meta::api::search::Condition;
+use enfilade_meta::api::work::ScannedVersion;
 use enfilade_placement::BucketId;
 use futures::TryStreamExt as _;
 

@@ -3,14 +3,14 @@
 //! Every step is chosen from the latest record, so a placement can be interrupted anywhere and can
 //! run beside clients and other jobs.
 
-use enfilade_core::api::command::{KeyOp, Outcome, Refusal};
-use enfilade_core::api::extension::{Amendment, Extension, NewContent};
-use enfilade_core::api::key::ObjectKey;
-use enfilade_core::api::level::Level;
-use enfilade_core::api::query::FetchedObject;
-use enfilade_core::api::record::{ObjectRecord, VersionKind};
-use enfilade_core::api::residency::{CopyState, RemoteCopy, RemoteId, Restore};
-use enfilade_core::api::root::Bucket;
+use enfilade_meta::api::command::{KeyOp, Outcome, Refusal};
+use enfilade_meta::api::extension::{Amendment, Extension, NewContent};
+use enfilade_meta::api::key::ObjectKey;
+use enfilade_meta::api::level::Level;
+use enfilade_meta::api::query::FetchedObject;
+use enfilade_meta::api::record::{ObjectRecord, VersionKind};
+use enfilade_meta::api::residency::{CopyState, RemoteCopy, RemoteId, Restore};
+use enfilade_meta::api::root::Bucket;
 use enfilade_placement::{RequestId, Stamp};
 use enfilade_remote::{Seal, TierStore};
 

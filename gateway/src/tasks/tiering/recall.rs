@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use enfilade_core::api::command::KeyOp;
-use enfilade_core::api::extension::{Amendment, Extension, NewContent};
-use enfilade_core::api::query::FetchedObject;
-use enfilade_core::api::record::{Attributes, ObjectRecord, PartRecord};
-use enfilade_core::api::residency::CopyState;
+use enfilade_meta::api::command::KeyOp;
+use enfilade_meta::api::extension::{Amendment, Extension, NewContent};
+use enfilade_meta::api::query::FetchedObject;
+use enfilade_meta::api::record::{Attributes, ObjectRecord, PartRecord};
+use enfilade_meta::api::residency::CopyState;
 use enfilade_placement::{RequestId, UploadId, VolumeKind};
 
 use super::archive::{await_online, needs_restore};

@@ -12,14 +12,14 @@ use std::collections::HashSet;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
-use enfilade_core::api::command::{ImportAs, KeyOp, Refusal, Versioning};
-use enfilade_core::api::document::{DocumentEdit, DocumentKey, OBJECT_LOCK};
-use enfilade_core::api::extension::KeySource;
-use enfilade_core::api::key::{KEY_LEN_MAX, ObjectKey};
-use enfilade_core::api::level::Level;
-use enfilade_core::api::residency::{CopyState, RemoteId};
-use enfilade_core::api::root::{Bucket, RootCommand, RootRefusal};
-use enfilade_core::api::work::ScanCursor;
+use enfilade_meta::api::command::{ImportAs, KeyOp, Refusal, Versioning};
+use enfilade_meta::api::document::{DocumentEdit, DocumentKey, OBJECT_LOCK};
+use enfilade_meta::api::extension::KeySource;
+use enfilade_meta::api::key::{KEY_LEN_MAX, ObjectKey};
+use enfilade_meta::api::level::Level;
+use enfilade_meta::api::residency::{CopyState, RemoteId};
+use enfilade_meta::api::root::{Bucket, RootCommand, RootRefusal};
+use enfilade_meta::api::work::ScanCursor;
 use enfilade_remote::TierStore;
 use tokio::sync::Mutex;
 

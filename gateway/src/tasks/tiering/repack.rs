@@ -6,8 +6,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
-use enfilade_core::api::residency::RemoteId;
-use enfilade_core::bugs::Bug;
+use enfilade_meta::api::residency::RemoteId;
+use enfilade_meta::bugs::Bug;
 use enfilade_remote::{Access, RemoteError, TierStore};
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt as _, TryStreamExt as _};

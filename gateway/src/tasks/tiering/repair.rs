@@ -5,14 +5,14 @@
 
 use std::collections::BTreeSet;
 
-use enfilade_core::api::damage::{rows_of, unreadable_blobs};
-use enfilade_core::api::extension::{Amendment, NewContent};
-use enfilade_core::api::key::ObjectKey;
-use enfilade_core::api::level::Level;
-use enfilade_core::api::query::{BlobAt, VersionsQuery};
-use enfilade_core::api::record::{Blob, ObjectRecord};
-use enfilade_core::api::residency::{CopyState, RemoteCopy};
-use enfilade_core::api::root::{LedgerQuery, LedgerRange};
+use enfilade_meta::api::damage::{rows_of, unreadable_blobs};
+use enfilade_meta::api::extension::{Amendment, NewContent};
+use enfilade_meta::api::key::ObjectKey;
+use enfilade_meta::api::level::Level;
+use enfilade_meta::api::query::{BlobAt, VersionsQuery};
+use enfilade_meta::api::record::{Blob, ObjectRecord};
+use enfilade_meta::api::residency::{CopyState, RemoteCopy};
+use enfilade_meta::api::root::{LedgerQuery, LedgerRange};
 use enfilade_placement::{BlobId, Volume, VolumeId};
 
 use super::{Version, archive, contended, find_bucket, reload};

@@ -3,8 +3,8 @@
 //! A whole copy that is inherited may be the only copy of a version that the metadata lacks.
 //! Unless it has a tombstone, it is reported and never deleted.
 
-use enfilade_core::api::key::ObjectKey;
-use enfilade_core::api::residency::RemoteId;
+use enfilade_meta::api::key::ObjectKey;
+use enfilade_meta::api::residency::RemoteId;
 use enfilade_placement::Stamp;
 use enfilade_remote::TierStore;
 use futures::future;

@@ -3,8 +3,8 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use enfilade_core::api::residency::{CopyState, RemoteId};
-use enfilade_core::api::work::JobId;
+use enfilade_meta::api::residency::{CopyState, RemoteId};
+use enfilade_meta::api::work::JobId;
 use enfilade_placement::{BucketId, ClusterId, Incarnation, Stamp};
 use enfilade_remote::{Credentials, Location, TierStore};
 use futures::TryStreamExt;
@@ -21,9 +21,9 @@ use crate::store::tier::read::BlockReader;
 const NAME: &str = "ab000000000000000000000000000001-00000000000000000000000000000002-3-2a-1";
 
 /// Format version 1. These files never change.
-const MANIFEST: &[u8] = include_bytes!("../../tiering/golden/manifest-1.json");
-const BUCKET: &[u8] = include_bytes!("../../tiering/golden/bucket-1.json");
-const CHUNK: &str = include_str!("../../tiering/golden/chunk-1.txt");
+const MANIFEST: &[u8] = include_bytes!("../../../golden/manifest-1.json");
+const BUCKET: &[u8] = include_bytes!("../../../golden/bucket-1.json");
+const CHUNK: &str = include_str!("../../../golden/chunk-1.txt");
 
 fn trailer() -> Trailer {
     Trailer {

@@ -1,7 +1,7 @@
 //! The writes that a restore with `--until` has undone (PROTOCOLS 9). Their copies stay on the
 //! tiers, but no recovery brings them back.
 
-use enfilade_core::api::document::{DocumentEdit, DocumentKey};
+use enfilade_meta::api::document::{DocumentEdit, DocumentKey};
 use enfilade_placement::Incarnation;
 
 use crate::store::Store;

@@ -5,10 +5,10 @@ mod member;
 
 use std::time::Duration;
 
-use enfilade_core::api::extension::Amendment;
-use enfilade_core::api::query::FetchedObject;
-use enfilade_core::api::record::ObjectRecord;
-use enfilade_core::api::residency::{CopyState, RemoteCopy, RemoteId};
+use enfilade_meta::api::extension::Amendment;
+use enfilade_meta::api::query::FetchedObject;
+use enfilade_meta::api::record::ObjectRecord;
+use enfilade_meta::api::residency::{CopyState, RemoteCopy, RemoteId};
 use enfilade_remote::{RemoteError, TierStore};
 
 use super::erase::erase;

@@ -5,12 +5,12 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use bytes::Bytes;
-use enfilade_core::api::MetadataClient;
-use enfilade_core::api::class::Compression;
-use enfilade_core::api::key::ObjectKey;
-use enfilade_core::api::record::ObjectRecord;
-use enfilade_core::testing::until;
 use enfilade_gateway::jobs::{JobSpec, JobState, MoveAction};
+use enfilade_meta::api::MetadataClient;
+use enfilade_meta::api::class::Compression;
+use enfilade_meta::api::key::ObjectKey;
+use enfilade_meta::api::record::ObjectRecord;
+use enfilade_meta::testing::until;
 use enfilade_placement::Stamp;
 use enfilade_placement::seed::SplitMix64;
 use md5::{Digest, Md5};

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use enfilade_core::api::class::{Class, Compression};
+use enfilade_meta::api::class::{Class, Compression};
 use enfilade_placement::{PoolId, VolumeKind};
 
 use crate::support::classes::kinds_of;

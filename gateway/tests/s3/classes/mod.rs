@@ -4,8 +4,8 @@ mod combinations;
 mod fixture;
 mod rules;
 
-use enfilade_core::api::class::{BucketStorage, Compression};
 use enfilade_gateway::jobs::MoveAction::{Migrate, Recall};
+use enfilade_meta::api::class::{BucketStorage, Compression};
 
 use self::fixture::{CLASS, LEN};
 use crate::encryption::fixture::{Mode, PART, Upload, noise};

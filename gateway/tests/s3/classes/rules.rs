@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use enfilade_core::testing::until;
 use enfilade_gateway::class::rule_naming;
 use enfilade_gateway::jobs::MoveAction::Migrate;
 use enfilade_gateway::jobs::{self, JobReport, JobSpec};
 use enfilade_gateway::tiering::rules::{Policy, Rule};
+use enfilade_meta::testing::until;
 
 use super::fixture::{LEN, class, lifecycle, transition};
 use crate::support::cluster::Cluster;

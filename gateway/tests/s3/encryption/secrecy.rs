@@ -3,7 +3,7 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use enfilade_core::api::{MetadataClient, encoding};
+use enfilade_meta::api::{MetadataClient, encoding};
 use enfilade_storage_node::api::ShardClient;
 use enfilade_storage_node::api::read::{FragmentRange, InventoryRequest, ReadRequest};
 use md5::{Digest, Md5};

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use enfilade_core::api::document::{DocumentEdit, DocumentKey};
-use enfilade_core::api::work::JobId;
-use enfilade_core::client::documents::DocumentCache;
-use enfilade_core::env::Env;
-use enfilade_core::testing::{check, until};
 use enfilade_gateway::import::{self, CutOver, LiveImport};
 use enfilade_gateway::jobs::{self, JobError, JobReport, JobState, PassOptions};
 use enfilade_gateway::remotes;
+use enfilade_meta::api::document::{DocumentEdit, DocumentKey};
+use enfilade_meta::api::work::JobId;
+use enfilade_meta::client::documents::DocumentCache;
+use enfilade_meta::env::Env;
+use enfilade_meta::testing::{check, until};
 use enfilade_placement::BucketId;
 
 use super::{SOURCE, Sites};

@@ -1,8 +1,8 @@
 //! Writes and deletes at several sites, failback, and buckets that share a destination.
 
-use enfilade_core::api::residency::RemoteId;
-use enfilade_core::api::work::Queue;
 use enfilade_gateway::replication::overlaps;
+use enfilade_meta::api::residency::RemoteId;
+use enfilade_meta::api::work::Queue;
 
 use super::{DELETES, MARKERS, ORIGIN, STATUS, Site, rules, sites};
 use crate::support::client::call;

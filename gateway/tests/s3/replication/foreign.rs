@@ -5,10 +5,10 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, UNIX_EPOCH};
 
 use bytes::Bytes;
-use enfilade_core::api::residency::RemoteId;
-use enfilade_core::api::work::Queue;
-use enfilade_core::env::Env;
-use enfilade_core::testing::pace;
+use enfilade_meta::api::residency::RemoteId;
+use enfilade_meta::api::work::Queue;
+use enfilade_meta::env::Env;
+use enfilade_meta::testing::pace;
 use http::request::Parts;
 use http::{Request, Response};
 use http_body_util::{BodyExt as _, Full};

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use enfilade_core::api::error::MetadataError;
-use enfilade_core::testing::{Turn, until};
+use enfilade_meta::api::error::MetadataError;
+use enfilade_meta::testing::{Turn, until};
 use tokio::sync::Barrier;
 
 use super::sites;

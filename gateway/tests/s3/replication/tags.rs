@@ -1,7 +1,7 @@
 //! Changes to tags and locks at several sites.
 
-use enfilade_core::api::level::Level;
-use enfilade_core::api::residency::RemoteId;
+use enfilade_meta::api::level::Level;
+use enfilade_meta::api::residency::RemoteId;
 
 use super::conflicts::{TO_THIRD, replicate_to_third, third};
 use super::{ORIGIN, Site, sites};

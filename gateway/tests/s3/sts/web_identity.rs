@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
-use enfilade_core::testing::pace;
+use enfilade_meta::testing::pace;
 use enfilade_remote::mock::{MockServer, response};
 use http_body_util::Full;
 use hyper::body::Incoming;

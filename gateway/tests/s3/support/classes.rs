@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use enfilade_core::api::class::{BucketStorage, Class, Compression, Pool};
-use enfilade_core::api::document::DocumentEdit;
-use enfilade_core::api::record::{ObjectRecord, Place};
-use enfilade_core::api::root::RootCommand;
+use enfilade_meta::api::class::{BucketStorage, Class, Compression, Pool};
+use enfilade_meta::api::document::DocumentEdit;
+use enfilade_meta::api::record::{ObjectRecord, Place};
+use enfilade_meta::api::root::RootCommand;
 use enfilade_placement::{PoolId, Profile, VolumeKind};
 
 use super::cluster::Cluster;

@@ -2,19 +2,19 @@
 
 use std::sync::{Arc, Mutex};
 
-use enfilade_core::api::MetadataClient;
-use enfilade_core::api::document::{DocumentEdit, DocumentKey};
-use enfilade_core::api::level::Level;
-use enfilade_core::api::memory::MemoryMetadata;
-use enfilade_core::api::root::{Addresses, Birth, RootCommand};
-use enfilade_core::api::work::JobId;
-use enfilade_core::env::Env;
-use enfilade_core::testing::{FaultyMetadata, check, pace, until};
 use enfilade_crypto::keyring::Keyring;
 use enfilade_gateway::jobs::{self, JobReport, JobRunner, JobSpec};
 use enfilade_gateway::kms::Kms;
 use enfilade_gateway::{Gateway, GatewaySettings};
 use enfilade_iam::{AccessKey, Account, ROOT_ACCOUNT, User, directory, secret_context};
+use enfilade_meta::api::MetadataClient;
+use enfilade_meta::api::document::{DocumentEdit, DocumentKey};
+use enfilade_meta::api::level::Level;
+use enfilade_meta::api::memory::MemoryMetadata;
+use enfilade_meta::api::root::{Addresses, Birth, RootCommand};
+use enfilade_meta::api::work::JobId;
+use enfilade_meta::env::Env;
+use enfilade_meta::testing::{FaultyMetadata, check, pace, until};
 use enfilade_placement::{
     ChainId, ClusterId, EnclosureId, Generation, Incarnation, Profile, RequestId,
 };

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use enfilade_core::api::residency::RemoteId;
-use enfilade_core::api::work::Queue;
 use enfilade_gateway::jobs::{JobReport, JobSpec};
 use enfilade_gateway::remotes::{DOCUMENT, Remote, RemoteKind};
+use enfilade_meta::api::residency::RemoteId;
+use enfilade_meta::api::work::Queue;
 use enfilade_remote::{Credentials, Endpoint, Location};
 
 use super::client::Client;

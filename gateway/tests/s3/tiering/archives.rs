@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use enfilade_core::api::work::Queue;
 use enfilade_gateway::jobs::MoveAction::{Migrate, Premigrate, Recall};
 use enfilade_gateway::jobs::{JobReport, JobSpec, JobState};
 use enfilade_gateway::remotes::Price;
+use enfilade_meta::api::work::Queue;
 
 use super::audit::finished;
 use super::cloud::{CLOUD, Cloud};

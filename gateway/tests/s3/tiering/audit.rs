@@ -4,13 +4,13 @@ use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 
-use enfilade_core::api::MetadataClient;
-use enfilade_core::api::residency::CopyState;
-use enfilade_core::api::work::Queue;
-use enfilade_core::env::Env;
-use enfilade_core::testing::until;
 use enfilade_gateway::jobs::MoveAction::{Migrate, Premigrate};
 use enfilade_gateway::jobs::{self, JobReport, JobSpec, JobState};
+use enfilade_meta::api::MetadataClient;
+use enfilade_meta::api::residency::CopyState;
+use enfilade_meta::api::work::Queue;
+use enfilade_meta::env::Env;
+use enfilade_meta::testing::until;
 
 use super::fixture::{COLD, Fixture, flip_byte};
 use crate::encryption::fixture::noise;

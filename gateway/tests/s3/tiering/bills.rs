@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use enfilade_core::api::MetadataClient as _;
-use enfilade_core::api::heartbeat::{DriveHeartbeat, Heartbeat};
-use enfilade_core::api::work::JobId;
-use enfilade_core::env::Env;
 use enfilade_gateway::jobs::MoveAction::{Migrate, Premigrate, Recall};
 use enfilade_gateway::jobs::{self, Bill, Control, Costs, JobSpec, JobState};
 use enfilade_gateway::remotes::Price;
 use enfilade_gateway::tiering::rules::{Policy, Rule};
+use enfilade_meta::api::MetadataClient as _;
+use enfilade_meta::api::heartbeat::{DriveHeartbeat, Heartbeat};
+use enfilade_meta::api::work::JobId;
+use enfilade_meta::env::Env;
 
 use super::archives::ARCHIVE;
 use super::audit::settle;

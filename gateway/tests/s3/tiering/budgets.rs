@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use enfilade_core::api::MetadataClient as _;
-use enfilade_core::api::work::{JobId, TaskOp};
-use enfilade_core::env::Env;
 use enfilade_gateway::jobs::MoveAction::{self, Migrate, Premigrate, Recall};
 use enfilade_gateway::jobs::{self, JobReport, JobState};
 use enfilade_gateway::remotes::Price;
+use enfilade_meta::api::MetadataClient as _;
+use enfilade_meta::api::work::{JobId, TaskOp};
+use enfilade_meta::env::Env;
 use enfilade_placement::PartitionId;
 
 use super::bills::costs;

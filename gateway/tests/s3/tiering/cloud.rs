@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use enfilade_core::api::MetadataClient as _;
-use enfilade_core::api::residency::RemoteId;
-use enfilade_core::api::work::JobId;
-use enfilade_core::env::Env;
-use enfilade_core::testing::{pace, until};
 use enfilade_gateway::jobs::{self, JobReport, JobSpec, MoveAction};
 use enfilade_gateway::remotes::{self, Remote, RemoteKind};
+use enfilade_meta::api::MetadataClient as _;
+use enfilade_meta::api::residency::RemoteId;
+use enfilade_meta::api::work::JobId;
+use enfilade_meta::env::Env;
+use enfilade_meta::testing::{pace, until};
 use enfilade_remote::mock::{MockBucket, MockServer};
 use enfilade_remote::{Checksum, Credentials, Endpoint, Location, Marker};
 use futures::future::join_all;

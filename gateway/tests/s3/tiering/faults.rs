@@ -4,12 +4,12 @@ use std::fs;
 use std::sync::Arc;
 use std::time::Duration;
 
-use enfilade_core::api::residency::CopyState;
-use enfilade_core::api::root::RootCommand;
-use enfilade_core::env::Env;
-use enfilade_core::testing::Turn;
 use enfilade_gateway::jobs;
 use enfilade_gateway::jobs::MoveAction::{Migrate, Premigrate, Recall};
+use enfilade_meta::api::residency::CopyState;
+use enfilade_meta::api::root::RootCommand;
+use enfilade_meta::env::Env;
+use enfilade_meta::testing::Turn;
 use enfilade_placement::{EnclosureId, EnclosureState};
 use tokio::sync::Barrier;
 

@@ -4,13 +4,13 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use enfilade_core::api::MetadataClient;
-use enfilade_core::api::key::ObjectKey;
-use enfilade_core::api::record::ObjectRecord;
-use enfilade_core::api::residency::RemoteId;
-use enfilade_core::testing::until;
 use enfilade_gateway::jobs::{JobReport, JobSpec, JobState, MoveAction};
 use enfilade_gateway::remotes::{self, Remote, RemoteKind};
+use enfilade_meta::api::MetadataClient;
+use enfilade_meta::api::key::ObjectKey;
+use enfilade_meta::api::record::ObjectRecord;
+use enfilade_meta::api::residency::RemoteId;
+use enfilade_meta::testing::until;
 use enfilade_placement::BucketId;
 use enfilade_remote::{Credentials, Endpoint, Location, Marker};
 use serde_json::Value;

@@ -18,8 +18,8 @@ mod transfers;
 mod year;
 
 use bytes::Bytes;
-use enfilade_core::testing::until;
 use enfilade_gateway::jobs::MoveAction::{Migrate, Premigrate, Recall};
+use enfilade_meta::testing::until;
 
 use self::fixture::{COLD, DEEP, Fixture, Options};
 use crate::compression::{digits, set_compression};

@@ -1,7 +1,7 @@
 //! The catalogs and the marker of a NAS volume on tiers.
 
-use enfilade_core::testing::until;
 use enfilade_gateway::jobs::MoveAction::{Migrate, Premigrate, Recall};
+use enfilade_meta::testing::until;
 
 use super::cloud::{CLOUD, Cloud};
 use super::fixture::{COLD, DEEP, Options};

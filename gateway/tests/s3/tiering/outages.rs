@@ -2,12 +2,12 @@
 
 use std::sync::{Arc, Mutex};
 
-use enfilade_core::api::residency::RemoteId;
-use enfilade_core::env::Env;
-use enfilade_core::testing::until;
 use enfilade_gateway::jobs;
 use enfilade_gateway::jobs::MoveAction::{Migrate, Premigrate};
 use enfilade_gateway::tiering::rules::{Policy, Rule};
+use enfilade_meta::api::residency::RemoteId;
+use enfilade_meta::env::Env;
+use enfilade_meta::testing::until;
 use enfilade_remote::Credentials;
 use enfilade_remote::mock::{MockServer, error};
 

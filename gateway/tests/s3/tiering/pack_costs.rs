@@ -4,15 +4,15 @@ use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
-use enfilade_core::api::document::DocumentEdit;
-use enfilade_core::api::qos::{BuiltIn, QosPolicy};
-use enfilade_core::api::root::RootCommand;
-use enfilade_core::env::Env;
-use enfilade_core::testing::until;
 use enfilade_gateway::jobs::MoveAction::{Migrate, Premigrate};
 use enfilade_gateway::jobs::{self, JobSpec, JobState};
 use enfilade_gateway::remotes;
 use enfilade_gateway::tiering::rules::{Policy, Rule};
+use enfilade_meta::api::document::DocumentEdit;
+use enfilade_meta::api::qos::{BuiltIn, QosPolicy};
+use enfilade_meta::api::root::RootCommand;
+use enfilade_meta::env::Env;
+use enfilade_meta::testing::until;
 use tokio::time::sleep;
 
 use super::audit::{finished, settle};

@@ -3,10 +3,10 @@
 use std::cell::Cell;
 use std::time::Duration;
 
-use enfilade_core::api::MetadataClient as _;
-use enfilade_core::testing::until;
 use enfilade_gateway::jobs::MoveAction::{Migrate, Premigrate, Recall};
 use enfilade_gateway::jobs::{self, JobSpec};
+use enfilade_meta::api::MetadataClient as _;
+use enfilade_meta::testing::until;
 use http::Method;
 
 use super::audit::{finished, settle};

@@ -3,14 +3,14 @@
 use std::cell::Cell;
 use std::time::Duration;
 
-use enfilade_core::api::document::DocumentKey;
-use enfilade_core::api::record::{Blob, Place};
-use enfilade_core::api::residency::CopyState;
-use enfilade_core::api::root::{LedgerRange, LedgerRow, RootCommand};
 use enfilade_gateway::jobs::MoveAction::{Migrate, Premigrate};
 use enfilade_gateway::jobs::{self, JobReport, JobSpec, JobState};
 use enfilade_gateway::remotes;
 use enfilade_gateway::tiering::rules::scrub_warning;
+use enfilade_meta::api::document::DocumentKey;
+use enfilade_meta::api::record::{Blob, Place};
+use enfilade_meta::api::residency::CopyState;
+use enfilade_meta::api::root::{LedgerRange, LedgerRow, RootCommand};
 use enfilade_remote::mock::Loss;
 
 use super::archives::ARCHIVE;

@@ -7,16 +7,16 @@ mod repeated;
 use std::fs;
 use std::time::Duration;
 
-use enfilade_core::api::MetadataClient;
-use enfilade_core::api::class::Compression;
-use enfilade_core::api::command::{KeyOp, WriteRequest};
-use enfilade_core::api::extension::Amendment;
-use enfilade_core::api::residency::RemoteId;
-use enfilade_core::api::root::RootCommand;
-use enfilade_core::api::work::Queue;
 use enfilade_gateway::jobs::MoveAction::{Migrate, Premigrate};
 use enfilade_gateway::jobs::{self, JobReport, JobSpec};
 use enfilade_gateway::remotes::{self, Remote};
+use enfilade_meta::api::MetadataClient;
+use enfilade_meta::api::class::Compression;
+use enfilade_meta::api::command::{KeyOp, WriteRequest};
+use enfilade_meta::api::extension::Amendment;
+use enfilade_meta::api::residency::RemoteId;
+use enfilade_meta::api::root::RootCommand;
+use enfilade_meta::api::work::Queue;
 use enfilade_placement::RequestId;
 
 use super::audit::{age, file, finished, settle, sweep};

@@ -3,16 +3,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use enfilade_core::api::record::Place;
-use enfilade_core::api::residency::RemoteId;
-use enfilade_core::api::root::{LedgerRange, LedgerRow, RootCommand};
-use enfilade_core::api::work::{JobId, Queue};
-use enfilade_core::env::Env;
-use enfilade_core::testing::{Turn, until};
 use enfilade_gateway::jobs::MoveAction::{Migrate, Premigrate, Recall};
 use enfilade_gateway::jobs::{self, JobReport, JobSpec};
 use enfilade_gateway::remotes::{self, Remote};
 use enfilade_gateway::tiering::rules::{self, Allowance, Policy, Rule};
+use enfilade_meta::api::record::Place;
+use enfilade_meta::api::residency::RemoteId;
+use enfilade_meta::api::root::{LedgerRange, LedgerRow, RootCommand};
+use enfilade_meta::api::work::{JobId, Queue};
+use enfilade_meta::env::Env;
+use enfilade_meta::testing::{Turn, until};
 use enfilade_placement::{EnclosureId, EnclosureState};
 use enfilade_remote::Credentials;
 use tokio::sync::Barrier;

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use enfilade_core::api::MetadataClient as _;
-use enfilade_core::api::command::{KeyOp, WriteRequest};
-use enfilade_core::api::extension::Amendment;
-use enfilade_core::api::work::Queue;
-use enfilade_core::env::Env;
 use enfilade_gateway::jobs::MoveAction::{Migrate, Recall};
 use enfilade_gateway::jobs::{self, JobReport, JobSpec};
 use enfilade_gateway::tiering::rules::{Policy, Rule};
+use enfilade_meta::api::MetadataClient as _;
+use enfilade_meta::api::command::{KeyOp, WriteRequest};
+use enfilade_meta::api::extension::Amendment;
+use enfilade_meta::api::work::Queue;
+use enfilade_meta::env::Env;
 use enfilade_placement::RequestId;
 
 use super::cloud::{CLOUD, Cloud, body};
@@ -169,7 +169,7 @@ async fn entries_for_a_tier_that_is_down_are_set_aside_listed_and_retried() {
     };
     fixture.unmounted(COLD, while_down).await;
     // Partition time stands still, so only a request ends the backoff.
-    enfilade_core::testing::until("the entries are delivered", async || {
+    enfilade_meta::testing::until("the entries are delivered", async || {
         let documents = cluster.gateway.view().documents();
         let retried = jobs::retry_entries(&*cluster.metadata, &Env::real(), &documents, id).await;
         retried.unwrap();
@@ -205,7 +205,7 @@ async fn a_tombstone_that_is_written_again_delays_only_its_own_copy_and_does_not
     assert!(left.iter().all(|name| name.contains(&first)), "{left:?}");
 
     cloud.tier.stop_faults();
-    enfilade_core::testing::until("both queues are empty", async || {
+    enfilade_meta::testing::until("both queues are empty", async || {
         cluster.metadata.advance(Duration::from_secs(1));
         let status = &cluster.metadata.work().status().await.unwrap()[0];
         status.queue(manifests).is_none() && status.queue(garbage).is_none()
@@ -222,12 +222,12 @@ async fn a_run_of_false_404s_for_a_tombstone_leaves_no_copy_behind() {
     fixture.run(Migrate, CLOUD).await;
     let delete = call("DELETE", "/data/0");
     fixture.client.send(delete).await.expect(204);
-    enfilade_core::testing::until("the tombstone is written", async || {
+    enfilade_meta::testing::until("the tombstone is written", async || {
         cloud.tier.served("GET objects/", ".deleted").0 > 0
     })
     .await;
     cloud.tier.miss(8);
-    enfilade_core::testing::until("the garbage queue is empty", async || {
+    enfilade_meta::testing::until("the garbage queue is empty", async || {
         cluster.metadata.advance(KEEP);
         let status = &cluster.metadata.work().status().await.unwrap()[0];
         status.queue(Queue::Garbage(CLOUD)).is_none()

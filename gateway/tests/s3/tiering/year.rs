@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use enfilade_core::api::MetadataClient as _;
-use enfilade_core::env::Env;
-use enfilade_core::testing::until;
 use enfilade_gateway::jobs::MoveAction::{Migrate, Recall};
 use enfilade_gateway::jobs::{self, Bill, JobReport, JobSpec, JobState, MoveAction};
 use enfilade_gateway::remotes::Price;
+use enfilade_meta::api::MetadataClient as _;
+use enfilade_meta::env::Env;
+use enfilade_meta::testing::until;
 
 use super::archives::ARCHIVE;
 use super::audit::finished;

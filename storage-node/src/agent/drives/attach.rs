@@ -4,8 +4,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use enfilade_core::api::error::MetadataError;
-use enfilade_core::api::root::{RootCommand, RootRefusal, RootReply, RootView};
+use enfilade_meta::api::error::MetadataError;
+use enfilade_meta::api::root::{RootCommand, RootRefusal, RootReply, RootView};
 use enfilade_placement::{DriveState, EnclosureId, Generation};
 use tokio::sync::watch;
 

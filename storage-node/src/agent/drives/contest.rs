@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use enfilade_core::api::heartbeat::DriveReport;
+use enfilade_meta::api::heartbeat::DriveReport;
 use enfilade_placement::{DriveId, EnclosureId, EnclosureState, Generation};
 
 use super::attach::AttachError;
@@ -90,7 +90,7 @@ pub(super) async fn check(
 
 #[cfg(test)]
 mod tests {
-    use enfilade_core::api::heartbeat::DriveHeartbeat;
+    use enfilade_meta::api::heartbeat::DriveHeartbeat;
     use enfilade_placement::DriveState::{self, Failing, Gone, Healthy};
 
     use super::Verdict::{Copy, Moved, Undecided};

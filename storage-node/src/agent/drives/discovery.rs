@@ -9,7 +9,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use enfilade_core::env;
+use enfilade_meta::env;
 use enfilade_placement::DriveId;
 use enfilade_placement::units::ByteSize;
 use futures::FutureExt as _;

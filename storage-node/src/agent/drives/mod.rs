@@ -12,8 +12,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
-use enfilade_core::api::root::RootRefusal;
-use enfilade_core::env;
+use enfilade_meta::api::root::RootRefusal;
+use enfilade_meta::env;
 use enfilade_placement::{DriveId, DriveState, Generation};
 use futures::future::join_all;
 use parking_lot::Mutex;

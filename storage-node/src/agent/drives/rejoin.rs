@@ -10,10 +10,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use enfilade_core::api::error::MetadataError;
-use enfilade_core::api::record::Place;
-use enfilade_core::api::restore::FIRST_LIFE;
-use enfilade_core::api::root::{LedgerQuery, LedgerRange, RootCommand, RootRefusal};
+use enfilade_meta::api::error::MetadataError;
+use enfilade_meta::api::record::Place;
+use enfilade_meta::api::restore::FIRST_LIFE;
+use enfilade_meta::api::root::{LedgerQuery, LedgerRange, RootCommand, RootRefusal};
 use enfilade_placement::{BlobId, DriveId, DriveState, Generation, VolumeId, VolumeState};
 use futures::stream::{self, StreamExt};
 

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use enfilade_core::api::root::{RootCommand, RootReply};
+use enfilade_meta::api::root::{RootCommand, RootReply};
 use enfilade_placement::{DriveId, Epoch, Volume, VolumeId, VolumeState};
 
 use crate::agent::{Context, moves};

@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use enfilade_core::api::garbage::{GarbageAck, GarbageEntry, GarbageQuery};
-use enfilade_core::api::level::Level;
-use enfilade_core::api::pending::{DueGarbage, DueVolumes};
-use enfilade_core::env;
+use enfilade_meta::api::garbage::{GarbageAck, GarbageEntry, GarbageQuery};
+use enfilade_meta::api::level::Level;
+use enfilade_meta::api::pending::{DueGarbage, DueVolumes};
+use enfilade_meta::env;
 use enfilade_placement::{BlobId, PartitionId, Volume, VolumeId, VolumeState};
 use futures::stream::{self, StreamExt};
 

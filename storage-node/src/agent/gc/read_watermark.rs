@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use enfilade_core::api::reads::Retention;
+use enfilade_meta::api::reads::Retention;
 use enfilade_placement::BlobId;
 
 use crate::agent::Context;

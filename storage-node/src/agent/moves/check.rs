@@ -4,9 +4,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use enfilade_core::api::key::RowPrefix;
-use enfilade_core::api::record::{Blob, Place};
-use enfilade_core::env;
+use enfilade_meta::api::key::RowPrefix;
+use enfilade_meta::api::record::{Blob, Place};
+use enfilade_meta::env;
 use enfilade_placement::{BlobId, Volume};
 use futures::stream::{self, StreamExt, TryStreamExt};
 

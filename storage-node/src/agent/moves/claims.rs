@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use enfilade_core::api::damage;
-use enfilade_core::api::level::Level;
-use enfilade_core::api::moves::{MoveOrder, Reason};
-use enfilade_core::api::record::{Blob, Place};
-use enfilade_core::api::root::{LedgerRange, RootCommand, RootView};
-use enfilade_core::bugs::Bug;
+use enfilade_meta::api::damage;
+use enfilade_meta::api::level::Level;
+use enfilade_meta::api::moves::{MoveOrder, Reason};
+use enfilade_meta::api::record::{Blob, Place};
+use enfilade_meta::api::root::{LedgerRange, RootCommand, RootView};
+use enfilade_meta::bugs::Bug;
 use enfilade_placement::choose::{self, Fill};
 use enfilade_placement::{BlobId, DriveId, DriveState, Topology, Volume, VolumeState};
 use parking_lot::{Mutex, MutexGuard};

@@ -1,7 +1,7 @@
 //! Copies a shard from its current drive.
 
 use bytes::Bytes;
-use enfilade_core::env;
+use enfilade_meta::env;
 use futures::stream::{self, StreamExt, TryStreamExt};
 
 use crate::agent::repair::{LocalInventory, RepairError, ShardRepair};

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use enfilade_core::env;
+use enfilade_meta::env;
 use enfilade_placement::{BlobId, Volume};
 
 use crate::agent::Context;

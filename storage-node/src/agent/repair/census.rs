@@ -10,10 +10,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use enfilade_core::api::content::blobs_of;
-use enfilade_core::api::key::ObjectKey;
-use enfilade_core::api::query::{ListedVersion, PAGE_MAX, PartsQuery, UploadsQuery, VersionsQuery};
-use enfilade_core::api::record::{Blob, Place, VersionKind};
+use enfilade_meta::api::content::blobs_of;
+use enfilade_meta::api::key::ObjectKey;
+use enfilade_meta::api::query::{ListedVersion, PAGE_MAX, PartsQuery, UploadsQuery, VersionsQuery};
+use enfilade_meta::api::record::{Blob, Place, VersionKind};
 use enfilade_placement::{BlobId, BucketId, DriveId};
 use futures::stream::{self, StreamExt as _};
 use parking_lot::Mutex;

@@ -1,6 +1,6 @@
 //! Repairs individual fragments of one blob.
 
-use enfilade_core::api::record::{Blob, Extent, Place};
+use enfilade_meta::api::record::{Blob, Extent, Place};
 use enfilade_placement::BlobId;
 
 use super::{RepairError, ShardRepair};

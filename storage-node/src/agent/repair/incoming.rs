@@ -4,8 +4,8 @@
 //! again. Two things must both hold. No fragment of such a stripe may be left on a drive that is
 //! about to be emptied, and one such stripe must not leave all the others without redundancy.
 
-use enfilade_core::api::root::LedgerRange;
-use enfilade_core::bugs::Bug;
+use enfilade_meta::api::root::LedgerRange;
+use enfilade_meta::bugs::Bug;
 use enfilade_placement::{BlobId, DriveState};
 
 use super::partial::{Runs, WAITING_MAX};

@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use enfilade_core::api::record::Blob;
-use enfilade_core::api::root::{LedgerRange, RootCommand};
-use enfilade_core::env;
+use enfilade_meta::api::record::Blob;
+use enfilade_meta::api::root::{LedgerRange, RootCommand};
+use enfilade_meta::env;
 use enfilade_placement::BlobId;
 use futures::stream::{self, StreamExt};
 

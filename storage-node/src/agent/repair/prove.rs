@@ -6,8 +6,8 @@
 
 use std::time::Duration;
 
-use enfilade_core::api::record::Blob;
-use enfilade_core::api::root::{LedgerRange, LedgerRow};
+use enfilade_meta::api::record::Blob;
+use enfilade_meta::api::root::{LedgerRange, LedgerRow};
 use enfilade_placement::BlobId;
 use parking_lot::Mutex;
 

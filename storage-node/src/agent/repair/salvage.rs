@@ -4,8 +4,8 @@
 //! corruption leaves the same mark and also passes its checksums, so only the CRC-64 in the blob's
 //! record can tell the two apart.
 
-use enfilade_core::api::level::Level;
-use enfilade_core::api::record::Blob;
+use enfilade_meta::api::level::Level;
+use enfilade_meta::api::record::Blob;
 
 use super::{RepairError, ShardRepair};
 use crate::agent::Context;

@@ -12,9 +12,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use enfilade_core::api::command::{KeyOp, KeyReply, WriteRequest};
-use enfilade_core::api::record::Layout;
-use enfilade_core::api::root::LedgerRange;
+use enfilade_meta::api::command::{KeyOp, KeyReply, WriteRequest};
+use enfilade_meta::api::record::Layout;
+use enfilade_meta::api::root::LedgerRange;
 use enfilade_placement::{BlobId, VolumeState};
 
 use super::{RepairError, ShardRepair};

@@ -1,8 +1,8 @@
 //! Rebuilds of several members of one volume (PROTOCOLS 21).
 
-use enfilade_core::api::moves::{MoveOrder, Reason};
-use enfilade_core::api::root::{Addresses, RootCommand};
-use enfilade_core::testing::until;
+use enfilade_meta::api::moves::{MoveOrder, Reason};
+use enfilade_meta::api::root::{Addresses, RootCommand};
+use enfilade_meta::testing::until;
 use enfilade_placement::ChainId;
 
 use super::moves::{SPARE, lose, now, sealed};

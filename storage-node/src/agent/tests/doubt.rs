@@ -2,10 +2,10 @@
 //! (PROTOCOLS 22).
 
 use bytes::Bytes;
-use enfilade_core::api::moves::Reason;
-use enfilade_core::api::record::Layout;
-use enfilade_core::api::root::{LedgerRange, RootCommand};
-use enfilade_core::testing::until;
+use enfilade_meta::api::moves::Reason;
+use enfilade_meta::api::record::Layout;
+use enfilade_meta::api::root::{LedgerRange, RootCommand};
+use enfilade_meta::testing::until;
 use enfilade_placement::Epoch;
 
 use super::moves::{Written, assert_whole, begin, lose, seal_and_add, until_moved};

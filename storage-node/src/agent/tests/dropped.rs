@@ -1,8 +1,8 @@
 //! Blobs that all members drop while a shard of their volume is made (PROTOCOLS 20).
 
-use enfilade_core::api::moves::Reason;
-use enfilade_core::api::record::Layout;
-use enfilade_core::api::root::LedgerRange;
+use enfilade_meta::api::moves::Reason;
+use enfilade_meta::api::record::Layout;
+use enfilade_meta::api::root::LedgerRange;
 
 use super::moves::{begin, seal_and_add_among, until_moved};
 use super::ward::Ward;

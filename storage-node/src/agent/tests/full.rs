@@ -5,7 +5,7 @@ use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use enfilade_core::testing::{eventually, pace};
+use enfilade_meta::testing::{eventually, pace};
 
 use super::*;
 use crate::drive::file::FileDrive;
@@ -125,7 +125,7 @@ impl Bay {
 
 #[tokio::test(start_paused = true)]
 async fn a_file_system_that_is_full_stays_readable_and_recovers_when_there_is_room() {
-    if !enfilade_core::testing::require("mount") {
+    if !enfilade_meta::testing::require("mount") {
         return;
     }
     let folder = tempfile::tempdir().unwrap();

@@ -1,7 +1,7 @@
 //! A node asks for garbage where the root leader points (PROTOCOLS 20).
 
-use enfilade_core::api::pending::DueVolumes;
-use enfilade_core::testing::eventually;
+use enfilade_meta::api::pending::DueVolumes;
+use enfilade_meta::testing::eventually;
 use enfilade_placement::PartitionId;
 
 use super::*;
@@ -54,7 +54,7 @@ async fn garbage_that_no_hint_names_is_collected_too() {
 /// PROTOCOLS 20.
 #[tokio::test(start_paused = true)]
 async fn a_deleted_blob_without_a_mark_is_no_orphan_while_it_is_read() {
-    use enfilade_core::api::reads::{DataId, Retention};
+    use enfilade_meta::api::reads::{DataId, Retention};
 
     let rig = Rig::new().await;
     rig.root.set_retention(Retention {

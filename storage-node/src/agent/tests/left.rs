@@ -1,9 +1,9 @@
 //! The shard that a move leaves behind on its source (PROTOCOLS 21).
 
-use enfilade_core::api::moves::{Flip, Intent, Reason, Stage};
-use enfilade_core::api::record::{Blob, Place};
-use enfilade_core::api::root::{LedgerRange, RootCommand};
-use enfilade_core::testing::until;
+use enfilade_meta::api::moves::{Flip, Intent, Reason, Stage};
+use enfilade_meta::api::record::{Blob, Place};
+use enfilade_meta::api::root::{LedgerRange, RootCommand};
+use enfilade_meta::testing::until;
 
 use super::moves::{SPARE, append_dead, begin, engine_of, now, sealed, until_moved};
 use super::ward::{Ward, root};

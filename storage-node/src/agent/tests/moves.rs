@@ -3,12 +3,12 @@
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 
-use enfilade_core::api::command::GroupTime;
-use enfilade_core::api::moves::{Flip, Intent, MoveOrder, Reason, Stage};
-use enfilade_core::api::record::{Blob, Layout};
-use enfilade_core::api::restore::Recovery;
-use enfilade_core::api::root::{Addresses, LedgerRange, RootCommand, RootReply};
-use enfilade_core::testing::until;
+use enfilade_meta::api::command::GroupTime;
+use enfilade_meta::api::moves::{Flip, Intent, MoveOrder, Reason, Stage};
+use enfilade_meta::api::record::{Blob, Layout};
+use enfilade_meta::api::restore::Recovery;
+use enfilade_meta::api::root::{Addresses, LedgerRange, RootCommand, RootReply};
+use enfilade_meta::testing::until;
 use enfilade_placement::ChainId;
 use tokio::sync::Barrier;
 
@@ -405,7 +405,7 @@ async fn what_was_made_for_a_move_that_was_cancelled_is_dropped() {
 /// PROTOCOLS 20.
 #[tokio::test(start_paused = true)]
 async fn a_reference_check_keeps_only_the_dead_blobs_that_a_long_read_needs() {
-    use enfilade_core::api::reads::{DataId, Retention};
+    use enfilade_meta::api::reads::{DataId, Retention};
 
     let (ward, _) = sealed().await;
     let (engine, key) = (engine_of(&ward, 1), ward.key(0));

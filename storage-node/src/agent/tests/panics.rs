@@ -3,10 +3,10 @@
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::SeqCst;
 
-use enfilade_core::api::moves::Reason;
-use enfilade_core::api::record::Layout;
-use enfilade_core::api::root::{LedgerRange, RootCommand};
-use enfilade_core::testing::until;
+use enfilade_meta::api::moves::Reason;
+use enfilade_meta::api::record::Layout;
+use enfilade_meta::api::root::{LedgerRange, RootCommand};
+use enfilade_meta::testing::until;
 
 use super::moves::{assert_whole, begin, seal_and_add_among, until_moved};
 use super::ward::{Ward, open_among, root};

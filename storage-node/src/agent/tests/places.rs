@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use super::*;
 use crate::drive::file::FileDrive;
-use enfilade_core::testing::{eventually, pace};
+use enfilade_meta::testing::{eventually, pace};
 use enfilade_placement::Drive as DriveRow;
 
 /// Two enclosures, each with a shelf.
@@ -154,7 +154,7 @@ async fn a_drive_that_is_unplugged_is_gone_and_comes_back_under_a_new_generation
     hall.append(0, 1).await.unwrap();
     std::fs::rename(&place, hall.at("hand")).unwrap();
     eventually(async || hall.state(0, DRIVE) == Some(DriveState::Gone)).await;
-    let gone = |beat: &enfilade_core::api::heartbeat::Heartbeat| {
+    let gone = |beat: &enfilade_meta::api::heartbeat::Heartbeat| {
         let mut drives = beat.drives.iter();
         drives.any(|drive| drive.state == DriveState::Gone && drive.capacity > 0)
     };

@@ -1,7 +1,7 @@
 //! Nodes that probe each other's data ports over loopback connections.
 
-use enfilade_core::api::heartbeat::Heartbeat;
-use enfilade_core::testing::{eventually, pace};
+use enfilade_meta::api::heartbeat::Heartbeat;
+use enfilade_meta::testing::{eventually, pace};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;

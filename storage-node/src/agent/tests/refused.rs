@@ -1,8 +1,8 @@
 //! Fragments of uploads that a full cluster refused.
 
-use enfilade_core::api::record::Layout;
-use enfilade_core::api::root::RootCommand;
-use enfilade_core::testing::until;
+use enfilade_meta::api::record::Layout;
+use enfilade_meta::api::root::RootCommand;
+use enfilade_meta::testing::until;
 
 use super::ward::{NODES, Ward, root};
 use super::*;

@@ -8,10 +8,10 @@ mod salvage;
 mod wrong;
 
 use bytes::Bytes;
-use enfilade_core::api::command::{Conditions, KeyOp};
-use enfilade_core::api::record::{Blob, Layout};
-use enfilade_core::api::root::{LedgerRange, RootCommand};
-use enfilade_core::testing::until;
+use enfilade_meta::api::command::{Conditions, KeyOp};
+use enfilade_meta::api::record::{Blob, Layout};
+use enfilade_meta::api::root::{LedgerRange, RootCommand};
+use enfilade_meta::testing::until;
 
 use super::ward::{self, UNIT, Ward, root};
 use super::*;

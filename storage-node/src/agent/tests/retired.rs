@@ -1,9 +1,9 @@
 //! Volumes of which nothing is left go, and their room with them (PROTOCOLS 19).
 
-use enfilade_core::api::command::{Conditions, KeyOp};
-use enfilade_core::api::moves::Reason;
-use enfilade_core::api::root::RootCommand;
-use enfilade_core::testing::until;
+use enfilade_meta::api::command::{Conditions, KeyOp};
+use enfilade_meta::api::moves::Reason;
+use enfilade_meta::api::root::RootCommand;
+use enfilade_meta::testing::until;
 
 use super::moves::{begin, now, sealed, until_moved};
 use super::ward::{Ward, open, root};

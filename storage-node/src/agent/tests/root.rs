@@ -7,26 +7,26 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use enfilade_core::api::command::{GroupTime, KeyOp, KeyReply, Outcome, PartitionCommand, Refusal};
-use enfilade_core::api::error::MetadataError;
-use enfilade_core::api::garbage::{GarbageAck, GarbageEntry, GarbageQuery};
-use enfilade_core::api::heartbeat::{Heartbeat, HeartbeatReply};
-use enfilade_core::api::key::RowPrefix;
-use enfilade_core::api::level::Level;
-use enfilade_core::api::moves::{Intent, Moves};
-use enfilade_core::api::pending::{DueGarbage, PendingAnswer, PendingCall};
-use enfilade_core::api::reads::Retention;
-use enfilade_core::api::roles::{Role, RoleReport};
-use enfilade_core::api::root::{
+use enfilade_meta::api::command::{GroupTime, KeyOp, KeyReply, Outcome, PartitionCommand, Refusal};
+use enfilade_meta::api::error::MetadataError;
+use enfilade_meta::api::garbage::{GarbageAck, GarbageEntry, GarbageQuery};
+use enfilade_meta::api::heartbeat::{Heartbeat, HeartbeatReply};
+use enfilade_meta::api::key::RowPrefix;
+use enfilade_meta::api::level::Level;
+use enfilade_meta::api::moves::{Intent, Moves};
+use enfilade_meta::api::pending::{DueGarbage, PendingAnswer, PendingCall};
+use enfilade_meta::api::reads::Retention;
+use enfilade_meta::api::roles::{Role, RoleReport};
+use enfilade_meta::api::root::{
     LedgerRow, Partition, RootCommand, RootOutcome, RootRefusal, RootReply, RootView,
 };
-use enfilade_core::api::watch::RootUpdate;
-use enfilade_core::api::work::WorkStatus;
-use enfilade_core::api::{MetadataClient, Result};
-use enfilade_core::call::{Answer, Call, WorkAnswer, WorkCall};
-use enfilade_core::client::{Client, ClientSettings, Transport};
-use enfilade_core::env::Env;
-use enfilade_core::reports::heartbeats::HeartbeatTable;
+use enfilade_meta::api::watch::RootUpdate;
+use enfilade_meta::api::work::WorkStatus;
+use enfilade_meta::api::{MetadataClient, Result};
+use enfilade_meta::call::{Answer, Call, WorkAnswer, WorkCall};
+use enfilade_meta::client::{Client, ClientSettings, Transport};
+use enfilade_meta::env::Env;
+use enfilade_meta::reports::heartbeats::HeartbeatTable;
 use enfilade_placement::{
     BlobId, ChainId, Drive, DriveId, DriveState, Enclosure, EnclosureId, EnclosureState, Epoch,
     Generation, IntentId, PartitionId, RequestId, Topology, Volume, VolumeId, VolumeState,
@@ -226,7 +226,7 @@ impl FakeRoot {
 
     /// The blob is no orphan.
     pub(super) fn keep_referenced(&self, blob: BlobId) {
-        let extent = enfilade_core::api::record::Extent {
+        let extent = enfilade_meta::api::record::Extent {
             volume: VolumeId::new(5),
             first_stripe: 0,
             stripes: u32::MAX,

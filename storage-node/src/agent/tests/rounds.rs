@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use enfilade_core::testing::until;
+use enfilade_meta::testing::until;
 use parking_lot::Mutex;
 use tokio::task::futures::TaskLocalFuture;
 

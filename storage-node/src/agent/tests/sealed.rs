@@ -1,6 +1,6 @@
 //! Shards of sealed volumes tell nothing that may yet change (PROTOCOLS 12).
 
-use enfilade_core::testing::eventually;
+use enfilade_meta::testing::eventually;
 
 use super::*;
 use crate::api::read::{Completeness, InventoryPage, InventoryRequest};

@@ -1,11 +1,11 @@
 //! Moves and rebuilds of shards with stripes that do not decode (PROTOCOLS 21).
 
-use enfilade_core::api::command::{Conditions, KeyOp};
-use enfilade_core::api::level::Level;
-use enfilade_core::api::moves::{MoveOrder, Reason, Subject};
-use enfilade_core::api::record::Layout;
-use enfilade_core::api::root::{LedgerRange, RootCommand, RootReply};
-use enfilade_core::testing::{check, until};
+use enfilade_meta::api::command::{Conditions, KeyOp};
+use enfilade_meta::api::level::Level;
+use enfilade_meta::api::moves::{MoveOrder, Reason, Subject};
+use enfilade_meta::api::record::Layout;
+use enfilade_meta::api::root::{LedgerRange, RootCommand, RootReply};
+use enfilade_meta::testing::{check, until};
 
 use super::moves::{
     SPARE, assert_whole, begin, engine_of, lose, now, seal_and_add, sealed, until_moved,
@@ -283,7 +283,7 @@ async fn an_uncommitted_blob_keeps_no_entry_for_long_and_can_then_not_be_committ
     tokio::time::advance(Duration::from_secs(61)).await;
     ward.until_clear().await;
     let refusal = ward.try_commit(&blob).await.unwrap_err();
-    assert_eq!(refusal, enfilade_core::api::command::Refusal::BlobCondemned);
+    assert_eq!(refusal, enfilade_meta::api::command::Refusal::BlobCondemned);
     ward.stop().await;
 }
 

@@ -4,15 +4,15 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use enfilade_core::api::command::{Conditions, KeyOp, NewObject, Outcome, WriteRequest};
-use enfilade_core::api::key::ObjectKey;
-use enfilade_core::api::memory::MemoryMetadata;
-use enfilade_core::api::record::{Attributes, Blob, Extent, Layout, Place};
-use enfilade_core::api::root::{
+use enfilade_digest::crc::{CrcAlgorithm, Digest};
+use enfilade_meta::api::command::{Conditions, KeyOp, NewObject, Outcome, WriteRequest};
+use enfilade_meta::api::key::ObjectKey;
+use enfilade_meta::api::memory::MemoryMetadata;
+use enfilade_meta::api::record::{Attributes, Blob, Extent, Layout, Place};
+use enfilade_meta::api::root::{
     Addresses, Birth, Bucket, LedgerRange, LedgerRow, RootCommand, RootReply,
 };
-use enfilade_core::testing::{pace, until};
-use enfilade_digest::crc::{CrcAlgorithm, Digest};
+use enfilade_meta::testing::{pace, until};
 use enfilade_placement::ChainId;
 
 use super::*;

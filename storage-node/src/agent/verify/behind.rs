@@ -12,11 +12,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use enfilade_core::api::encoding;
-use enfilade_core::api::error::MetadataError;
-use enfilade_core::api::level::Level;
-use enfilade_core::api::root::{LedgerRange, LedgerRow, RootCommand};
-use enfilade_core::bugs::Bug;
+use enfilade_meta::api::encoding;
+use enfilade_meta::api::error::MetadataError;
+use enfilade_meta::api::level::Level;
+use enfilade_meta::api::root::{LedgerRange, LedgerRow, RootCommand};
+use enfilade_meta::bugs::Bug;
 use enfilade_placement::{DriveId, Volume, VolumeId, VolumeState};
 use parking_lot::Mutex;
 

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use enfilade_core::api::damage;
-use enfilade_core::api::error::MetadataError;
-use enfilade_core::api::root::{LedgerRange, LedgerRow, RootCommand};
-use enfilade_core::bugs::Bug;
+use enfilade_meta::api::damage;
+use enfilade_meta::api::error::MetadataError;
+use enfilade_meta::api::root::{LedgerRange, LedgerRow, RootCommand};
+use enfilade_meta::bugs::Bug;
 use enfilade_placement::{BlobId, DriveId, VolumeId};
 use parking_lot::{Mutex, MutexGuard};
 

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use enfilade_core::api::heartbeat::SampleSummary;
+use enfilade_meta::api::heartbeat::SampleSummary;
 use enfilade_placement::{BlobId, DriveId};
 use parking_lot::{Mutex, MutexGuard};
 

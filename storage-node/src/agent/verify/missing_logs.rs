@@ -21,7 +21,7 @@ pub(crate) mod hear;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
-use enfilade_core::env;
+use enfilade_meta::env;
 use enfilade_placement::{DriveId, Epoch, Volume, VolumeState};
 
 use self::hear::{PeerComparison, ScanProgress, Verdict};

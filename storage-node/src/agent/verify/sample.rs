@@ -9,8 +9,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use enfilade_core::api::record::{Blob, Extent, Place};
-use enfilade_core::api::root::{LedgerRange, LedgerRow, RootCommand};
+use enfilade_meta::api::record::{Blob, Extent, Place};
+use enfilade_meta::api::root::{LedgerRange, LedgerRow, RootCommand};
 use enfilade_placement::{BlobId, VolumeId};
 
 use super::{faults, history};

@@ -3,8 +3,8 @@
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 
-use enfilade_core::testing::pace;
 use enfilade_crypto::tls::peer::{Mode, PeerTls};
+use enfilade_meta::testing::pace;
 use http_body_util::{BodyExt as _, Full};
 use hyper::body::Incoming;
 use hyper_util::client::legacy::Client;

@@ -3,8 +3,8 @@
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 
-use enfilade_core::api::level::Level;
 use enfilade_crypto::tls::peer::{Mode, PeerTls};
+use enfilade_meta::api::level::Level;
 use futures::future::{join, join_all};
 
 use super::connections::patient;

@@ -268,7 +268,7 @@ async fn reads_that_are_queued_give_what_is_in_the_file() {
             }
         }
     }
-    if enfilade_core::testing::require("io_uring") {
+    if enfilade_meta::testing::require("io_uring") {
         assert!(served > 0, "no read was queued");
     }
     assert_eq!(Arc::strong_count(&hold), 1);

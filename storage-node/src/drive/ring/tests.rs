@@ -3,7 +3,7 @@
 use std::io::Write as _;
 use std::sync::Weak;
 
-use enfilade_core::testing::require;
+use enfilade_meta::testing::require;
 use tokio::runtime::{Builder, Runtime};
 
 use super::*;

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use enfilade_core::env::Env;
+use enfilade_meta::env::Env;
 use tokio::sync::{mpsc, oneshot};
 
 use super::{CommitAck, CommitRequest, ExclusiveTask, Work};

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use enfilade_core::bugs::Bug;
+use enfilade_meta::bugs::Bug;
 use enfilade_placement::{BlobId, Epoch};
 
 use super::{CompactError, Compaction, CorruptFragments, unreadable};

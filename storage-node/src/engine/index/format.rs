@@ -7,8 +7,8 @@
 //! "ENFINDEX" | version: u32 | CRC32C of the preceding bytes: u32
 //! ```
 
-use enfilade_core::api::level::{self, Level};
 use enfilade_digest::crc::{CrcAlgorithm, checksum};
+use enfilade_meta::api::level::{self, Level};
 
 use crate::drive::{Drive, DriveError, Open, read_up_to, replace};
 

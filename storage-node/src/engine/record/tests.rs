@@ -1,6 +1,6 @@
 //! The format of records is fixed: these bytes are on drives.
 
-use enfilade_core::api::key::ObjectKey;
+use enfilade_meta::api::key::ObjectKey;
 use enfilade_placement::{BucketId, UploadId};
 use proptest::prelude::*;
 

@@ -1,6 +1,6 @@
 //! Edits a blob's runs, splitting and replacing them so that they never overlap.
 
-use enfilade_core::api::encoding;
+use enfilade_meta::api::encoding;
 use enfilade_placement::BlobId;
 
 use super::seen::{AppendHint, RowChange};

@@ -1,6 +1,6 @@
 //! Scrub rows: the cursor, and the time of each shard's last scrub.
 
-use enfilade_core::api::encoding;
+use enfilade_meta::api::encoding;
 use enfilade_placement::{BlobId, VolumeId};
 use serde::{Deserialize, Serialize};
 

@@ -1,6 +1,6 @@
 //! Applies the changes that have no log record.
 
-use enfilade_core::api::encoding;
+use enfilade_meta::api::encoding;
 use enfilade_placement::BlobId;
 
 use super::edit::Edit;

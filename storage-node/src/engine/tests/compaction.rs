@@ -1,6 +1,6 @@
 //! Compaction: what stays, what goes, and what happens meanwhile.
 
-use enfilade_core::testing::until;
+use enfilade_meta::testing::until;
 
 use super::*;
 use crate::drive::memory::Action;
@@ -38,7 +38,7 @@ async fn what_is_live_stays_and_what_is_dead_goes() {
     let mut rig = Rig::new();
     let shard = key(1, 0);
     let owner = crate::api::Owner {
-        at: enfilade_core::api::key::ObjectKey::new(enfilade_placement::BucketId::new(1), "k"),
+        at: enfilade_meta::api::key::ObjectKey::new(enfilade_placement::BucketId::new(1), "k"),
         upload: None,
     };
     for blob in 1..5u128 {

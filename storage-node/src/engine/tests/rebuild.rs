@@ -63,7 +63,7 @@ async fn act(rig: &Rig, epochs: &mut BTreeMap<u8, u64>, op: Op) {
             let stripes = first..first + count;
             let mut append = append_of(at(shard), epoch, u128::from(blob) + 1, stripes);
             append.owner = owned.then(|| Owner {
-                at: enfilade_core::api::key::ObjectKey::new(
+                at: enfilade_meta::api::key::ObjectKey::new(
                     enfilade_placement::BucketId::new(1),
                     format!("key-{blob}"),
                 ),
@@ -119,7 +119,7 @@ async fn act(rig: &Rig, epochs: &mut BTreeMap<u8, u64>, op: Op) {
 /// blob was first seen by that clock, when shards were scrubbed, what was given back to the file
 /// system.
 fn rows(index: &dyn Index) -> BTreeMap<Vec<u8>, Vec<u8>> {
-    use enfilade_core::api::encoding::{decode, encode};
+    use enfilade_meta::api::encoding::{decode, encode};
     let plain = |(key, value): Row| {
         let value = match key[0] {
             b'c' | b'p' | b'v' => return None,

@@ -201,7 +201,7 @@ fn bytes_read_from_devices() -> u64 {
 
 #[tokio::test(start_paused = true)]
 async fn small_records_in_the_page_cache_are_read_from_the_device() {
-    if !enfilade_core::testing::require("io_counters") {
+    if !enfilade_meta::testing::require("io_counters") {
         return;
     }
     let folder = tempfile::tempdir().unwrap();

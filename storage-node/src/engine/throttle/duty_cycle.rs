@@ -19,8 +19,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use enfilade_core::api::qos::BuiltIn;
-use enfilade_core::env::Env;
+use enfilade_meta::api::qos::BuiltIn;
+use enfilade_meta::env::Env;
 use parking_lot::Mutex;
 
 use crate::host::{Budget, Lease};
@@ -360,7 +360,7 @@ impl PhaseStats {
 
 #[cfg(test)]
 mod tests {
-    use enfilade_core::testing::TestClock;
+    use enfilade_meta::testing::TestClock;
 
     use super::*;
 

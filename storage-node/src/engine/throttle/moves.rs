@@ -4,7 +4,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use enfilade_core::api::tuning::Tuning;
+use enfilade_meta::api::tuning::Tuning;
 use parking_lot::Mutex;
 
 use super::background::TrafficClass;

@@ -1,4 +1,4 @@
-use enfilade_core::testing::{eventually, fast_forward, pace};
+use enfilade_meta::testing::{eventually, fast_forward, pace};
 use enfilade_placement::{BlobId, ClusterId, Incarnation, Profile};
 use enfilade_query::select::{CsvInput, CsvOutput, Input, Output};
 use futures::FutureExt as _;

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use enfilade_core::connections::{Call, Origin, Stream};
+use enfilade_meta::connections::{Call, Origin, Stream};
 use futures::FutureExt as _;
 use futures::future::{self, BoxFuture};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};

@@ -1,7 +1,7 @@
 //! Moves as the root leader begins them, against a root state machine in memory; its nodes make
 //! every shard at once.
 
-use enfilade_core::testing::eventually;
+use enfilade_meta::testing::eventually;
 use enfilade_placement::{
     ChainId, ClusterId, EnclosureId, Epoch, Generation, Profile, RequestId, VolumeState,
 };

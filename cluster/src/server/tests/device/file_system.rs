@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use enfilade_core::testing::{check, require, until};
+use enfilade_meta::testing::{check, require, until};
 use enfilade_placement::{BlobId, BucketId};
 use futures::{StreamExt as _, stream};
 

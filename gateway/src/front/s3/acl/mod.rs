@@ -6,13 +6,13 @@
 pub(crate) mod request;
 
 use bytes::Bytes;
-use enfilade_core::api::document::{DocumentEdit, DocumentKey};
-use enfilade_core::api::extension::{
+use enfilade_iam::Caller;
+use enfilade_meta::api::document::{DocumentEdit, DocumentKey};
+use enfilade_meta::api::extension::{
     Acl, Amendment, Extension, Grant, Grantee, OwnedBy, Permission,
 };
-use enfilade_core::api::record::ObjectRecord;
-use enfilade_core::api::root::Bucket;
-use enfilade_iam::Caller;
+use enfilade_meta::api::record::ObjectRecord;
+use enfilade_meta::api::root::Bucket;
 use http::StatusCode;
 use s3s::dto::{
     self, GetBucketAclInput, GetBucketAclOutput, GetObjectAclInput, GetObjectAclOutput,

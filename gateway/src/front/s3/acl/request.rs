@@ -1,8 +1,8 @@
 //! Reads the ACL that a request asks for: canned, in grant headers, or in XML.
 
-use enfilade_core::api::extension::{Grant, Grantee, Permission};
-use enfilade_core::api::root::Bucket;
 use enfilade_iam::ROOT_ACCOUNT;
+use enfilade_meta::api::extension::{Grant, Grantee, Permission};
+use enfilade_meta::api::root::Bucket;
 use http::HeaderMap;
 use s3s::{S3ErrorCode, S3Result};
 

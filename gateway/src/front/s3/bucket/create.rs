@@ -1,10 +1,10 @@
 //! `CreateBucket`.
 
 use bytes::Bytes;
-use enfilade_core::api::command::Versioning;
-use enfilade_core::api::document::OBJECT_LOCK;
-use enfilade_core::api::extension::Grant;
-use enfilade_core::api::root::{Bucket, RootCommand, RootRefusal};
+use enfilade_meta::api::command::Versioning;
+use enfilade_meta::api::document::OBJECT_LOCK;
+use enfilade_meta::api::extension::Grant;
+use enfilade_meta::api::root::{Bucket, RootCommand, RootRefusal};
 use s3s::dto::{CreateBucketInput, CreateBucketOutput};
 use s3s::{S3ErrorCode, S3Response, S3Result};
 

@@ -1,7 +1,7 @@
 //! Turns the configurations of an import's source into the documents that S3 requests would store.
 
 use bytes::Bytes;
-use enfilade_core::api::document::{BODY_MAX, Documents};
+use enfilade_meta::api::document::{BODY_MAX, Documents};
 use enfilade_remote::s3::S3Client;
 use futures::future::BoxFuture;
 

@@ -9,8 +9,8 @@ pub(crate) mod public_access;
 
 use std::time::Duration;
 
-use enfilade_core::api::command::Versioning;
-use enfilade_core::api::root::{RootCommand, RootRefusal};
+use enfilade_meta::api::command::Versioning;
+use enfilade_meta::api::root::{RootCommand, RootRefusal};
 use s3s::dto::{
     self, BucketLocationConstraint, BucketVersioningStatus, DeleteBucketInput, DeleteBucketOutput,
     GetBucketLocationInput, GetBucketLocationOutput, GetBucketVersioningInput,

@@ -3,8 +3,8 @@
 //! At cluster level 1 the stored owner is the root user's access key at the time of creation, and
 //! responses name the current one. From level 2 both are account IDs, which never change.
 
-use enfilade_core::api::root::Bucket;
 use enfilade_iam::ROOT_ACCOUNT;
+use enfilade_meta::api::root::Bucket;
 use s3s::dto;
 
 use crate::front::s3::Backend;

@@ -1,8 +1,8 @@
 //! Ownership controls: who owns new objects, and whether ACLs apply.
 
 use bytes::Bytes;
-use enfilade_core::api::extension::Grant;
-use enfilade_core::api::root::Bucket;
+use enfilade_meta::api::extension::Grant;
+use enfilade_meta::api::root::Bucket;
 use http::StatusCode;
 use s3s::dto::{
     DeleteBucketOwnershipControlsInput, DeleteBucketOwnershipControlsOutput,

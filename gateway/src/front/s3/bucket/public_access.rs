@@ -1,6 +1,6 @@
 //! The public access block of a bucket.
 
-use enfilade_core::api::root::Bucket;
+use enfilade_meta::api::root::Bucket;
 use http::StatusCode;
 use s3s::dto::{
     DeletePublicAccessBlockInput, DeletePublicAccessBlockOutput, GetPublicAccessBlockInput,

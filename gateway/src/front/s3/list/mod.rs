@@ -5,9 +5,9 @@ pub(super) mod versions;
 
 use std::time::Duration;
 
-use enfilade_core::api::extension::OwnedBy;
-use enfilade_core::api::query::{ListEntry, ListQuery, ListedObject, PAGE_MAX};
-use enfilade_core::api::root::Bucket;
+use enfilade_meta::api::extension::OwnedBy;
+use enfilade_meta::api::query::{ListEntry, ListQuery, ListedObject, PAGE_MAX};
+use enfilade_meta::api::root::Bucket;
 use s3s::dto::{
     ChecksumAlgorithm, CommonPrefix, ListObjectsInput, ListObjectsOutput, ListObjectsV2Input,
     ListObjectsV2Output, Object, Owner,

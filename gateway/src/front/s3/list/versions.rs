@@ -1,10 +1,10 @@
 //! `ListObjectVersions`.
 
-use enfilade_core::api::extension::OwnedBy;
-use enfilade_core::api::key::ObjectKey;
-use enfilade_core::api::query::{ListedVersion, VersionsPage, VersionsQuery};
-use enfilade_core::api::record::{VersionId, VersionKind};
-use enfilade_core::api::root::Bucket;
+use enfilade_meta::api::extension::OwnedBy;
+use enfilade_meta::api::key::ObjectKey;
+use enfilade_meta::api::query::{ListedVersion, VersionsPage, VersionsQuery};
+use enfilade_meta::api::record::{VersionId, VersionKind};
+use enfilade_meta::api::root::Bucket;
 use enfilade_placement::Stamp;
 use s3s::dto::{
     CommonPrefix, DeleteMarkerEntry, ListObjectVersionsInput, ListObjectVersionsOutput,

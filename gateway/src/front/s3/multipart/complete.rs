@@ -1,11 +1,11 @@
 //! `CompleteMultipartUpload`: validates the client's part list and derives the object's length and
 //! checksum.
 
-use enfilade_core::api::command::{ChosenPart, KeyOp, KeyReply};
-use enfilade_core::api::extension::{Extension, Extensions, PartChecksum};
-use enfilade_core::api::key::ObjectKey;
-use enfilade_core::api::query::PartsQuery;
-use enfilade_core::api::record::{
+use enfilade_meta::api::command::{ChosenPart, KeyOp, KeyReply};
+use enfilade_meta::api::extension::{Extension, Extensions, PartChecksum};
+use enfilade_meta::api::key::ObjectKey;
+use enfilade_meta::api::query::PartsQuery;
+use enfilade_meta::api::record::{
     Checksum, ChecksumAlgorithm, ChecksumScope, PartRecord, UploadRecord,
 };
 use enfilade_placement::UploadId;

@@ -6,11 +6,11 @@ mod restored;
 
 use std::sync::atomic::{AtomicU16, Ordering};
 
-use enfilade_core::api::command::KeyOp;
-use enfilade_core::api::extension::{Extensions, OwnedBy};
-use enfilade_core::api::key::ObjectKey;
-use enfilade_core::api::query::{UploadsPage, UploadsQuery};
-use enfilade_core::api::record::{ChecksumAlgorithm, ChecksumScope, UploadRecord};
+use enfilade_meta::api::command::KeyOp;
+use enfilade_meta::api::extension::{Extensions, OwnedBy};
+use enfilade_meta::api::key::ObjectKey;
+use enfilade_meta::api::query::{UploadsPage, UploadsQuery};
+use enfilade_meta::api::record::{ChecksumAlgorithm, ChecksumScope, UploadRecord};
 use enfilade_placement::UploadId;
 use s3s::dto::{
     self, AbortMultipartUploadInput, AbortMultipartUploadOutput, ChecksumType, CommonPrefix,
@@ -246,7 +246,7 @@ pub(crate) async fn list(
 /// Fetches pages until the response is full or the listing ends.
 async fn gather(
     backend: &Backend,
-    bucket: &enfilade_core::api::root::Bucket,
+    bucket: &enfilade_meta::api::root::Bucket,
     mut query: UploadsQuery,
 ) -> S3Result<UploadsPage> {
     let mut all = UploadsPage::default();

@@ -1,10 +1,10 @@
 //! `UploadPart` and `ListParts`.
 
-use enfilade_core::api::command::KeyOp;
-use enfilade_core::api::extension::Extensions;
-use enfilade_core::api::key::ObjectKey;
-use enfilade_core::api::query::{PartsPage, PartsQuery, StoredParts};
-use enfilade_core::api::record::{ChecksumAlgorithm, PartRecord, UploadRecord};
+use enfilade_meta::api::command::KeyOp;
+use enfilade_meta::api::extension::Extensions;
+use enfilade_meta::api::key::ObjectKey;
+use enfilade_meta::api::query::{PartsPage, PartsQuery, StoredParts};
+use enfilade_meta::api::record::{ChecksumAlgorithm, PartRecord, UploadRecord};
 use enfilade_storage_node::api::Owner;
 use http::HeaderMap;
 use s3s::dto::{self, ListPartsInput, ListPartsOutput, Part, UploadPartInput, UploadPartOutput};

@@ -4,11 +4,11 @@
 //! that upload would acknowledge an object that cannot be read.
 
 use bytes::Bytes;
-use enfilade_core::api::command::ChosenPart;
-use enfilade_core::api::key::ObjectKey;
-use enfilade_core::api::query::{PAGE_MAX, PartsQuery};
-use enfilade_core::api::record::{Content, PartRecord, Place};
-use enfilade_core::api::restore::FIRST_LIFE;
+use enfilade_meta::api::command::ChosenPart;
+use enfilade_meta::api::key::ObjectKey;
+use enfilade_meta::api::query::{PAGE_MAX, PartsQuery};
+use enfilade_meta::api::record::{Content, PartRecord, Place};
+use enfilade_meta::api::restore::FIRST_LIFE;
 use enfilade_placement::{Stamp, UploadId};
 use futures::stream::{self, StreamExt as _, TryStreamExt as _};
 use s3s::S3Result;

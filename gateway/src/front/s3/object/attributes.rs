@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use enfilade_core::api::record::{Attributes, Checksum, ObjectRecord};
+use enfilade_meta::api::record::{Attributes, Checksum, ObjectRecord};
 use http::HeaderMap;
 use s3s::dto::{GetObjectOutput, HeadObjectOutput, Metadata};
 use s3s::{S3ErrorCode, S3Result};

@@ -1,11 +1,11 @@
 //! The storage class in requests and responses.
 
-use enfilade_core::api::class::{CLASS_KIND, STANDARD};
-use enfilade_core::api::extension::OwnedBy;
-use enfilade_core::api::record::ObjectRecord;
-use enfilade_core::api::residency::{RemoteId, Restore};
-use enfilade_core::api::root::Bucket;
-use enfilade_core::api::work::ClassAndRestore;
+use enfilade_meta::api::class::{CLASS_KIND, STANDARD};
+use enfilade_meta::api::extension::OwnedBy;
+use enfilade_meta::api::record::ObjectRecord;
+use enfilade_meta::api::residency::{RemoteId, Restore};
+use enfilade_meta::api::root::Bucket;
+use enfilade_meta::api::work::ClassAndRestore;
 use http::{HeaderMap, HeaderValue};
 use s3s::dto::RestoreStatus;
 use s3s::{S3ErrorCode, S3Result};

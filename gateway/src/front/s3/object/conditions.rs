@@ -1,9 +1,9 @@
 //! Preconditions (RFC 9110, 13). Reads evaluate them here; writes evaluate ETags in the state
 //! machine, atomically with the change.
 
-use enfilade_core::api::command::{Conditions, ETags};
-use enfilade_core::api::key::ObjectKey;
-use enfilade_core::api::record::{ObjectRecord, VersionId, VersionKind};
+use enfilade_meta::api::command::{Conditions, ETags};
+use enfilade_meta::api::key::ObjectKey;
+use enfilade_meta::api::record::{ObjectRecord, VersionId, VersionKind};
 use http::HeaderMap;
 use http::header::IF_RANGE;
 use s3s::S3Result;

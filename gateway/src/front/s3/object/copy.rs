@@ -8,9 +8,9 @@ mod source;
 
 pub(crate) use source::resolve_plus;
 
-use enfilade_core::api::command::{KeyOp, Refusal, Versioning};
-use enfilade_core::api::extension::{Amendment, Extension, KeySource, StoredClass};
-use enfilade_core::api::record::{ChecksumAlgorithm, ChecksumScope, ObjectRecord};
+use enfilade_meta::api::command::{KeyOp, Refusal, Versioning};
+use enfilade_meta::api::extension::{Amendment, Extension, KeySource, StoredClass};
+use enfilade_meta::api::record::{ChecksumAlgorithm, ChecksumScope, ObjectRecord};
 use http::HeaderMap;
 use s3s::dto::{
     CopyObjectInput, CopyObjectOutput, CopyObjectResult, CopyPartResult, UploadPartCopyInput,

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use enfilade_core::api::command::{Conditions, ETags, KeyOp, KeyReply, Versioning};
-use enfilade_core::api::extension::Extension;
-use enfilade_core::api::key::ObjectKey;
-use enfilade_core::api::root::Bucket;
+use enfilade_meta::api::command::{Conditions, ETags, KeyOp, KeyReply, Versioning};
+use enfilade_meta::api::extension::Extension;
+use enfilade_meta::api::key::ObjectKey;
+use enfilade_meta::api::root::Bucket;
 use futures::{StreamExt, stream};
 use s3s::dto::{
     self, DeleteObjectInput, DeleteObjectOutput, DeleteObjectsInput, DeleteObjectsOutput,

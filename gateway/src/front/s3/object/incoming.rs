@@ -1,7 +1,7 @@
 //! Writes a request body or a copy source as a blob, and derives its ETag and checksum.
 
-use enfilade_core::api::record::{Checksum, ChecksumAlgorithm};
-use enfilade_core::api::root::EtagKind;
+use enfilade_meta::api::record::{Checksum, ChecksumAlgorithm};
+use enfilade_meta::api::root::EtagKind;
 use enfilade_storage_node::api::Owner;
 use s3s::S3Result;
 use s3s::dto::StreamingBlob;

@@ -1,8 +1,8 @@
 //! `GetObject` and `HeadObject`.
 
-use enfilade_core::api::key::ObjectKey;
-use enfilade_core::api::query::FetchedObject;
-use enfilade_core::api::record::{Checksum, ObjectRecord};
+use enfilade_meta::api::key::ObjectKey;
+use enfilade_meta::api::query::FetchedObject;
+use enfilade_meta::api::record::{Checksum, ObjectRecord};
 use http::{HeaderMap, HeaderValue, header};
 use s3s::dto::{
     ChecksumMode, GetObjectInput, GetObjectOutput, HeadObjectInput, HeadObjectOutput,

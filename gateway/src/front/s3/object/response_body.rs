@@ -11,7 +11,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
-use enfilade_core::env::Env;
+use enfilade_meta::env::Env;
 use futures::{Stream, StreamExt};
 use parking_lot::Mutex;
 use s3s::StdError;
@@ -123,7 +123,7 @@ impl ByteStream for DownloadBody {
 
 #[cfg(test)]
 mod tests {
-    use enfilade_core::testing::eventually;
+    use enfilade_meta::testing::eventually;
     use futures::stream;
 
     use super::*;

@@ -2,10 +2,10 @@
 //!
 //! A migrated version can be read without a restore. A restore only brings back local data.
 
-use enfilade_core::api::command::Refusal;
-use enfilade_core::api::extension::Amendment;
-use enfilade_core::api::record::ObjectRecord;
-use enfilade_core::api::residency::Restore;
+use enfilade_meta::api::command::Refusal;
+use enfilade_meta::api::extension::Amendment;
+use enfilade_meta::api::record::ObjectRecord;
+use enfilade_meta::api::residency::Restore;
 use http::{HeaderMap, HeaderValue, StatusCode};
 use s3s::dto::{RestoreObjectInput, RestoreObjectOutput};
 use s3s::{S3Error, S3ErrorCode, S3Response, S3Result};

@@ -1,6 +1,6 @@
 //! `GetObjectAttributes`.
 
-use enfilade_core::api::record::{Checksum, ObjectRecord};
+use enfilade_meta::api::record::{Checksum, ObjectRecord};
 use http::HeaderMap;
 use s3s::dto::{
     GetObjectAttributesInput, GetObjectAttributesOutput, GetObjectAttributesParts,

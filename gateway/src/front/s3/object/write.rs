@@ -1,10 +1,10 @@
 //! `PutObject`, and the steps that every request that creates an object shares.
 
-use enfilade_core::api::command::{Conditions, KeyOp, KeyReply, NewObject, Versioning};
-use enfilade_core::api::extension::{Acl, Encryption, Extension, Extensions, ReplicaOrigin};
-use enfilade_core::api::key::ObjectKey;
-use enfilade_core::api::record::{Attributes, Checksum, ChecksumAlgorithm};
-use enfilade_core::api::root::Bucket;
+use enfilade_meta::api::command::{Conditions, KeyOp, KeyReply, NewObject, Versioning};
+use enfilade_meta::api::extension::{Acl, Encryption, Extension, Extensions, ReplicaOrigin};
+use enfilade_meta::api::key::ObjectKey;
+use enfilade_meta::api::record::{Attributes, Checksum, ChecksumAlgorithm};
+use enfilade_meta::api::root::Bucket;
 use enfilade_storage_node::api::Owner;
 use http::{HeaderMap, HeaderValue};
 use s3s::dto::{Metadata, PutObjectInput, PutObjectOutput, StreamingBlob};

@@ -2,8 +2,8 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use enfilade_core::api::extension::{Encryption, KeySource};
 use enfilade_crypto::DataKey;
+use enfilade_meta::api::extension::{Encryption, KeySource};
 use http::{HeaderMap, HeaderValue};
 use md5::{Digest, Md5};
 use s3s::{S3ErrorCode, S3Result};

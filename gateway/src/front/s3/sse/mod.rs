@@ -6,9 +6,9 @@
 pub(crate) mod default;
 mod headers;
 
-use enfilade_core::api::extension::{Encryption, KeySource};
-use enfilade_core::api::root::Bucket;
 use enfilade_crypto::DataKey;
+use enfilade_meta::api::extension::{Encryption, KeySource};
+use enfilade_meta::api::root::Bucket;
 use http::HeaderMap;
 use s3s::S3Result;
 

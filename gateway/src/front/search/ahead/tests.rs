@@ -1,9 +1,9 @@
 use std::cell::Cell;
 
-use enfilade_core::api::error::MetadataError;
-use enfilade_core::api::record::{Attributes, Content, VersionKind};
-use enfilade_core::api::root::Partition;
-use enfilade_core::api::search::Condition;
+use enfilade_meta::api::error::MetadataError;
+use enfilade_meta::api::record::{Attributes, Content, VersionKind};
+use enfilade_meta::api::root::Partition;
+use enfilade_meta::api::search::Condition;
 use enfilade_placement::{BucketId, Epoch, IntentId, PartitionId, Stamp};
 
 use super::*;

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use enfilade_core::testing::{eventually, pace};
+use enfilade_meta::testing::{eventually, pace};
 use futures::future::join_all;
 use md5::{Digest as _, Md5 as Reference};
 use proptest::prelude::*;

@@ -1,6 +1,6 @@
 //! Compressed blobs through the data path, with and without encryption.
 
-use enfilade_core::testing::eventually;
+use enfilade_meta::testing::eventually;
 
 use super::*;
 use crate::path::compression::tests::{encode, offsets, text};

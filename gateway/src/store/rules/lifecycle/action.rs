@@ -1,9 +1,9 @@
 //! Decides which action of a lifecycle configuration is due for a version. Pure.
 
-use enfilade_core::api::command::Position;
-use enfilade_core::api::query::ListedUpload;
-use enfilade_core::api::record::VersionKind;
-use enfilade_core::api::work::ScannedVersion;
+use enfilade_meta::api::command::Position;
+use enfilade_meta::api::query::ListedUpload;
+use enfilade_meta::api::record::VersionKind;
+use enfilade_meta::api::work::ScannedVersion;
 
 use super::Lifecycle;
 use super::rule::{Due, Noncurrent, Rule};

@@ -4,12 +4,12 @@ pub(crate) mod action;
 pub(crate) mod parse;
 pub(crate) mod rule;
 
-use enfilade_core::api::class::STANDARD;
-use enfilade_core::api::document::{DocumentKey, Documents, Scope};
-use enfilade_core::api::extension::StoredClass;
-use enfilade_core::api::record::ObjectRecord;
-use enfilade_core::api::residency::RemoteId;
-use enfilade_core::api::root::Bucket;
+use enfilade_meta::api::class::STANDARD;
+use enfilade_meta::api::document::{DocumentKey, Documents, Scope};
+use enfilade_meta::api::extension::StoredClass;
+use enfilade_meta::api::record::ObjectRecord;
+use enfilade_meta::api::residency::RemoteId;
+use enfilade_meta::api::root::Bucket;
 use enfilade_placement::BucketId;
 
 use self::rule::Rule;

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use enfilade_core::api::record::{ObjectRecord, VersionKind};
-use enfilade_core::api::residency::{CopyState, RemoteCopy};
+use enfilade_meta::api::record::{ObjectRecord, VersionKind};
+use enfilade_meta::api::residency::{CopyState, RemoteCopy};
 use enfilade_remote::s3::Entry;
 
 use super::listing::Pair;

@@ -1,10 +1,10 @@
 //! Makes one key follow the source.
 
-use enfilade_core::api::command::{Conditions, ImportAs, KeyOp, Refusal};
-use enfilade_core::api::extension::{Amendment, Extension, StoredClass};
-use enfilade_core::api::key::ObjectKey;
-use enfilade_core::api::record::{Lock, ObjectRecord, VersionKind};
-use enfilade_core::api::root::Bucket;
+use enfilade_meta::api::command::{Conditions, ImportAs, KeyOp, Refusal};
+use enfilade_meta::api::extension::{Amendment, Extension, StoredClass};
+use enfilade_meta::api::key::ObjectKey;
+use enfilade_meta::api::record::{Lock, ObjectRecord, VersionKind};
+use enfilade_meta::api::root::Bucket;
 use enfilade_remote::RemoteError;
 use enfilade_remote::s3::Entry;
 

@@ -2,11 +2,11 @@
 
 use std::collections::VecDeque;
 
-use enfilade_core::api::key::RowPrefix;
-use enfilade_core::api::query::PAGE_MAX;
-use enfilade_core::api::record::ObjectRecord;
-use enfilade_core::api::work::{ScanCursor, ScanQuery, WorkClient};
-use enfilade_core::env;
+use enfilade_meta::api::key::RowPrefix;
+use enfilade_meta::api::query::PAGE_MAX;
+use enfilade_meta::api::record::ObjectRecord;
+use enfilade_meta::api::work::{ScanCursor, ScanQuery, WorkClient};
+use enfilade_meta::env;
 use enfilade_placement::{BucketId, PartitionId};
 use enfilade_remote::s3::Cursor;
 

@@ -9,14 +9,14 @@ mod pass;
 use std::time::Duration;
 
 use bytes::Bytes;
-use enfilade_core::api::MetadataClient;
-use enfilade_core::api::document::{DocumentEdit, DocumentKey, Documents};
-use enfilade_core::api::record::VersionKind;
-use enfilade_core::api::residency::RemoteId;
-use enfilade_core::api::work::JobId;
-use enfilade_core::bugs::Bug;
-use enfilade_core::client::documents::DocumentCache;
-use enfilade_core::env::Env;
+use enfilade_meta::api::MetadataClient;
+use enfilade_meta::api::document::{DocumentEdit, DocumentKey, Documents};
+use enfilade_meta::api::record::VersionKind;
+use enfilade_meta::api::residency::RemoteId;
+use enfilade_meta::api::work::JobId;
+use enfilade_meta::bugs::Bug;
+use enfilade_meta::client::documents::DocumentCache;
+use enfilade_meta::env::Env;
 use enfilade_placement::BucketId;
 use serde::{Deserialize, Serialize};
 

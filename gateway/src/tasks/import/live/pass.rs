@@ -1,11 +1,11 @@
 //! The job of one pass. It lists the whole source and follows the keys that only gain versions.
 //! Only then, knowing how much is gone, does it follow those that lose some.
 
-use enfilade_core::api::command::Versioning;
-use enfilade_core::api::document::DocumentEdit;
-use enfilade_core::api::encoding::{decode, encode};
-use enfilade_core::api::residency::RemoteId;
-use enfilade_core::api::root::Bucket;
+use enfilade_meta::api::command::Versioning;
+use enfilade_meta::api::document::DocumentEdit;
+use enfilade_meta::api::encoding::{decode, encode};
+use enfilade_meta::api::residency::RemoteId;
+use enfilade_meta::api::root::Bucket;
 use enfilade_placement::BucketId;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use serde::{Deserialize, Serialize};

@@ -1,13 +1,13 @@
 //! Brings a version that the cluster already holds up to date with the manifest of its copy.
 
-use enfilade_core::api::command::{Conditions, ImportAs, KeyOp, Refusal, Versioning};
-use enfilade_core::api::extension::{Amendment, Extension, Extensions};
-use enfilade_core::api::key::ObjectKey;
-use enfilade_core::api::level::Level;
-use enfilade_core::api::query::VersionsQuery;
-use enfilade_core::api::record::{Attributes, Content, Lock, ObjectRecord, VersionKind};
-use enfilade_core::api::residency::{RemoteCopy, RemoteId, Residency};
-use enfilade_core::api::root::Bucket;
+use enfilade_meta::api::command::{Conditions, ImportAs, KeyOp, Refusal, Versioning};
+use enfilade_meta::api::extension::{Amendment, Extension, Extensions};
+use enfilade_meta::api::key::ObjectKey;
+use enfilade_meta::api::level::Level;
+use enfilade_meta::api::query::VersionsQuery;
+use enfilade_meta::api::record::{Attributes, Content, Lock, ObjectRecord, VersionKind};
+use enfilade_meta::api::residency::{RemoteCopy, RemoteId, Residency};
+use enfilade_meta::api::root::Bucket;
 use enfilade_placement::Stamp;
 use enfilade_remote::TierStore;
 

@@ -1,6 +1,6 @@
 //! The steps of a recovery that the members of a pack take together.
 
-use enfilade_core::api::key::{KEY_LEN_MAX, ObjectKey};
+use enfilade_meta::api::key::{KEY_LEN_MAX, ObjectKey};
 use enfilade_placement::Stamp;
 use enfilade_remote::RemoteError;
 use futures::{StreamExt as _, TryStreamExt as _, stream};

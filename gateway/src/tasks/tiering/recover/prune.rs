@@ -4,12 +4,12 @@
 
 use std::sync::atomic::Ordering;
 
-use enfilade_core::api::extension::Amendment;
-use enfilade_core::api::key::{ObjectKey, RowPrefix};
-use enfilade_core::api::record::{Lock, ObjectRecord};
-use enfilade_core::api::residency::CopyState;
-use enfilade_core::api::root::Bucket;
-use enfilade_core::api::work::{ScanCursor, ScanQuery, ScannedVersion};
+use enfilade_meta::api::extension::Amendment;
+use enfilade_meta::api::key::{ObjectKey, RowPrefix};
+use enfilade_meta::api::record::{Lock, ObjectRecord};
+use enfilade_meta::api::residency::CopyState;
+use enfilade_meta::api::root::Bucket;
+use enfilade_meta::api::work::{ScanCursor, ScanQuery, ScannedVersion};
 use enfilade_placement::{PartitionId, Stamp};
 use futures::{StreamExt, stream};
 

@@ -1,8 +1,8 @@
 //! Builds the data of a pack from the cluster's own drives, which spares a download and a restore.
 
 use bytes::Bytes;
-use enfilade_core::api::key::ObjectKey;
-use enfilade_core::api::query::FetchedObject;
+use enfilade_meta::api::key::ObjectKey;
+use enfilade_meta::api::query::FetchedObject;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 
 use crate::jobs::JobError;

@@ -3,11 +3,11 @@
 use std::collections::HashMap;
 use std::hash::BuildHasher as _;
 
-use enfilade_core::api::command::Refusal;
-use enfilade_core::api::extension::Amendment;
-use enfilade_core::api::key::ObjectKey;
-use enfilade_core::api::record::ObjectRecord;
-use enfilade_core::api::root::Bucket;
+use enfilade_meta::api::command::Refusal;
+use enfilade_meta::api::extension::Amendment;
+use enfilade_meta::api::key::ObjectKey;
+use enfilade_meta::api::record::ObjectRecord;
+use enfilade_meta::api::root::Bucket;
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
 

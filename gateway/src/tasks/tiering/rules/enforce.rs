@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use enfilade_core::api::key::{ObjectKey, RowPrefix};
-use enfilade_core::api::record::ObjectRecord;
-use enfilade_core::api::residency::{CopyState, Restore};
-use enfilade_core::api::root::Bucket;
-use enfilade_core::api::work::{Item, OutboxEntry, Queue, ScannedVersion};
+use enfilade_meta::api::key::{ObjectKey, RowPrefix};
+use enfilade_meta::api::record::ObjectRecord;
+use enfilade_meta::api::residency::{CopyState, Restore};
+use enfilade_meta::api::root::Bucket;
+use enfilade_meta::api::work::{Item, OutboxEntry, Queue, ScannedVersion};
 use enfilade_placement::{BucketId, Stamp};
 
 use super::goal::{Calendar, class_after_read, class_goal, goal, last_use_ms, spill_tier};

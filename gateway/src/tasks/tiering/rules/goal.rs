@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use enfilade_core::api::class::STANDARD;
-use enfilade_core::api::record::{ObjectRecord, Place, VersionKind};
-use enfilade_core::api::residency::{CopyState, RemoteId, Restore};
+use enfilade_meta::api::class::STANDARD;
+use enfilade_meta::api::record::{ObjectRecord, Place, VersionKind};
+use enfilade_meta::api::residency::{CopyState, RemoteId, Restore};
 
 use crate::path::watermarks::Watermarks;
 use crate::store::rules::tiering::{Policy, Rule, is_resident};

@@ -17,10 +17,10 @@ mod watch;
 
 use std::sync::Arc;
 
-use enfilade_core::api::document::{Documents, Scope};
-use enfilade_core::api::residency::RemoteId;
-use enfilade_core::api::root::Bucket;
-use enfilade_core::api::work::Queue;
+use enfilade_meta::api::document::{Documents, Scope};
+use enfilade_meta::api::residency::RemoteId;
+use enfilade_meta::api::root::Bucket;
+use enfilade_meta::api::work::Queue;
 
 pub(crate) use self::access::AccessRecorder;
 pub(crate) use self::enforce::promote;

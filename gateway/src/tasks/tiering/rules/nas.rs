@@ -5,11 +5,11 @@
 
 use std::collections::BTreeSet;
 
-use enfilade_core::api::document::{DocumentEdit, DocumentKey};
-use enfilade_core::api::level::Level;
-use enfilade_core::api::record::ObjectRecord;
-use enfilade_core::api::residency::{CopyState, RemoteId};
-use enfilade_core::api::root::{Bucket, RootCommand};
+use enfilade_meta::api::document::{DocumentEdit, DocumentKey};
+use enfilade_meta::api::level::Level;
+use enfilade_meta::api::record::ObjectRecord;
+use enfilade_meta::api::residency::{CopyState, RemoteId};
+use enfilade_meta::api::root::{Bucket, RootCommand};
 
 use crate::jobs::{self, JobError, JobSpec};
 use crate::store::config::BucketConfig as _;

@@ -3,10 +3,10 @@
 //! A tier does not enforce object locks, and may announce that it will expire its objects. Either
 //! stops a migration unless the tier's [`Allowance`] accepts it. `watch` updates the findings.
 
-use enfilade_core::api::document::{DocumentEdit, DocumentKey, Documents};
-use enfilade_core::api::record::ObjectRecord;
-use enfilade_core::api::residency::RemoteId;
-use enfilade_core::api::root::RootCommand;
+use enfilade_meta::api::document::{DocumentEdit, DocumentKey, Documents};
+use enfilade_meta::api::record::ObjectRecord;
+use enfilade_meta::api::residency::RemoteId;
+use enfilade_meta::api::root::RootCommand;
 use enfilade_remote::Expiry;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -214,7 +214,7 @@ mod tests {
             let body = String::from_utf8(body.unwrap().to_vec()).unwrap();
             format!("{} {} {body}\n", key.kind, key.name)
         });
-        let golden = include_str!("../../../tiering/golden/level3-safeguards.txt");
+        let golden = include_str!("../../../../golden/level3-safeguards.txt");
         assert_eq!(lines.concat(), golden);
     }
 }

@@ -1,9 +1,9 @@
 //! Submits a quick audit of each tier once per scrub period, and tells what the last one found.
 
-use enfilade_core::api::document::Documents;
-use enfilade_core::api::level::Level;
-use enfilade_core::api::residency::RemoteId;
-use enfilade_core::api::root::RootView;
+use enfilade_meta::api::document::Documents;
+use enfilade_meta::api::level::Level;
+use enfilade_meta::api::residency::RemoteId;
+use enfilade_meta::api::root::RootView;
 use serde::{Deserialize, Serialize};
 
 use super::safeguards::{self, SCRUB};
@@ -85,9 +85,6 @@ mod tests {
         let body = String::from_utf8(edit.body.unwrap().to_vec()).unwrap();
         let jobs = serde_json::to_string(&[JobSpec::Scrub { tier }, JobSpec::Repair]).unwrap();
         let lines = format!("{} {} {body}\n{jobs}\n", edit.key.kind, edit.key.name);
-        assert_eq!(
-            lines,
-            include_str!("../../../tiering/golden/level5-scrub.txt")
-        );
+        assert_eq!(lines, include_str!("../../../../golden/level5-scrub.txt"));
     }
 }

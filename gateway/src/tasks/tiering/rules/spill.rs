@@ -6,10 +6,10 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use enfilade_core::api::heartbeat::DriveReport;
-use enfilade_core::api::root::RootCommand;
-use enfilade_core::api::space;
-use enfilade_core::api::work::ScannedVersion;
+use enfilade_meta::api::heartbeat::DriveReport;
+use enfilade_meta::api::root::RootCommand;
+use enfilade_meta::api::space;
+use enfilade_meta::api::work::ScannedVersion;
 use enfilade_placement::units::ByteSize;
 
 use super::goal::{last_use_ms, spill_tier};
@@ -270,7 +270,7 @@ mod tests {
 
     #[test]
     fn a_cluster_that_one_small_drive_makes_full_spills_below_its_low_watermark() {
-        use enfilade_core::api::heartbeat::DriveHeartbeat;
+        use enfilade_meta::api::heartbeat::DriveHeartbeat;
         use enfilade_placement::{DriveId, DriveState, EnclosureId};
 
         let (high, low, tier) = (80, 60, None);

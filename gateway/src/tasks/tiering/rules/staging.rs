@@ -1,9 +1,9 @@
 //! Frees the blobs of recalls that were interrupted and never resumed.
 
-use enfilade_core::api::command::KeyOp;
-use enfilade_core::api::key::ObjectKey;
-use enfilade_core::api::query::{ListedUpload, PAGE_MAX, PartsQuery};
-use enfilade_core::api::root::Bucket;
+use enfilade_meta::api::command::KeyOp;
+use enfilade_meta::api::key::ObjectKey;
+use enfilade_meta::api::query::{ListedUpload, PAGE_MAX, PartsQuery};
+use enfilade_meta::api::root::Bucket;
 
 use super::buckets;
 use super::goal::Calendar;

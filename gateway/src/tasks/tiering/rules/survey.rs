@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::ops::AddAssign;
 
-use enfilade_core::api::class::{BucketStorage, ClassCatalog};
-use enfilade_core::api::key::RowPrefix;
-use enfilade_core::api::query::PAGE_MAX;
-use enfilade_core::api::record::{Blob, Layout, ObjectRecord, Place};
-use enfilade_core::api::root::{Bucket, Partition};
-use enfilade_core::api::work::{ScanQuery, ScannedVersion};
+use enfilade_meta::api::class::{BucketStorage, ClassCatalog};
+use enfilade_meta::api::key::RowPrefix;
+use enfilade_meta::api::query::PAGE_MAX;
+use enfilade_meta::api::record::{Blob, Layout, ObjectRecord, Place};
+use enfilade_meta::api::root::{Bucket, Partition};
+use enfilade_meta::api::work::{ScanQuery, ScannedVersion};
 use enfilade_placement::{PartitionId, Profile};
 
 use super::goal::{last_use_ms, spill_tier};

@@ -4,9 +4,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use enfilade_core::api::document::{DocumentKey, OBJECT_LOCK};
-use enfilade_core::api::residency::RemoteId;
-use enfilade_core::api::work::ScannedVersion;
+use enfilade_meta::api::document::{DocumentKey, OBJECT_LOCK};
+use enfilade_meta::api::residency::RemoteId;
+use enfilade_meta::api::work::ScannedVersion;
 use enfilade_remote::{Expiry, RemoteError, TierStore};
 use futures::TryStreamExt as _;
 

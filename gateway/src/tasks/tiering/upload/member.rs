@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use enfilade_core::api::query::FetchedObject;
+use enfilade_meta::api::query::FetchedObject;
 use enfilade_remote::RemoteError;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use enfilade_core::api::work::Queue;
-use enfilade_core::env::Env;
-use enfilade_core::testing::Turn;
 use enfilade_gateway::jobs::MoveAction::{Migrate, Premigrate, Recall};
 use enfilade_gateway::jobs::{self, JobReport};
+use enfilade_meta::api::work::Queue;
+use enfilade_meta::env::Env;
+use enfilade_meta::testing::Turn;
 use tokio::sync::Barrier;
 
 use super::{add_tiers, enable_versioning, recover, standby};

@@ -3,9 +3,9 @@
 use std::fs;
 use std::time::Duration;
 
-use enfilade_core::testing::until;
 use enfilade_gateway::jobs::MoveAction::Migrate;
 use enfilade_gateway::remotes::{self, LATER_STATE};
+use enfilade_meta::testing::until;
 use enfilade_remote::PROGRESS;
 use serde_json::{Value, json};
 

@@ -1,6 +1,6 @@
 //! Logs that are gone are noticed, entered and made whole.
 
-use enfilade_core::testing::until;
+use enfilade_meta::testing::until;
 
 use super::*;
 use crate::agent::tests::ward::{UNIT, open, profile};

@@ -1,9 +1,9 @@
 //! Unreferenced blobs in the week after a restore (PROTOCOLS 22).
 
-use enfilade_core::api::command::{GroupTime, NewObject, Refusal, WriteRequest};
-use enfilade_core::api::record::Attributes;
-use enfilade_core::api::restore::Recovery;
-use enfilade_core::testing::until;
+use enfilade_meta::api::command::{GroupTime, NewObject, Refusal, WriteRequest};
+use enfilade_meta::api::record::Attributes;
+use enfilade_meta::api::restore::Recovery;
+use enfilade_meta::testing::until;
 
 use super::returned::seal;
 use super::*;

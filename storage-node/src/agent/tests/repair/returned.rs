@@ -1,8 +1,8 @@
 //! Drives that come back after they were given up (PROTOCOLS 26).
 
-use enfilade_core::api::record::{Blob, Layout, Place};
-use enfilade_core::api::root::{LedgerRange, RootCommand, RootRefusal};
-use enfilade_core::testing::until;
+use enfilade_meta::api::record::{Blob, Layout, Place};
+use enfilade_meta::api::root::{LedgerRange, RootCommand, RootRefusal};
+use enfilade_meta::testing::until;
 use enfilade_placement::EnclosureState;
 
 use super::*;

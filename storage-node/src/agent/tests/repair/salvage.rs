@@ -1,6 +1,6 @@
 //! Stripes of which more than m fragments are marked as corrupt (PROTOCOLS 22).
 
-use enfilade_core::api::moves::Reason;
+use enfilade_meta::api::moves::Reason;
 
 use super::wrong::assert_right;
 use super::*;

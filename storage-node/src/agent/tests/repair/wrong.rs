@@ -1,6 +1,6 @@
 //! Wrong bytes under right checksums are found by decoding, and rebuilt (PROTOCOLS 18).
 
-use enfilade_core::testing::until;
+use enfilade_meta::testing::until;
 
 use super::*;
 use crate::agent::verify::history::look_up;

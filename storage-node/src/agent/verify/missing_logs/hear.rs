@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use enfilade_core::api::record::{Blob, Place};
+use enfilade_meta::api::record::{Blob, Place};
 use enfilade_placement::{BlobId, Profile, Volume};
 
 use crate::agent::Context;

@@ -625,7 +625,7 @@ fn run_of(engine: &Engine, s: u8, blob: u8, stripe: u32) -> Option<(u32, RunRow)
 
 fn owner_of() -> Owner {
     Owner {
-        at: enfilade_core::api::key::ObjectKey::new(BucketId::new(1), "k"),
+        at: enfilade_meta::api::key::ObjectKey::new(BucketId::new(1), "k"),
         upload: None,
     }
 }

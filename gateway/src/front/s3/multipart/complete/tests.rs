@@ -1,7 +1,7 @@
 //! What follows from parts: ETags, checksums, and what is refused.
 
 use super::*;
-use enfilade_core::api::record::{Blob, Place};
+use enfilade_meta::api::record::{Blob, Place};
 use enfilade_placement::BlobId;
 use s3s::crypto::{self, Checksum as _};
 

@@ -2,10 +2,10 @@
 
 use std::ops::Range;
 
-use enfilade_core::api::key::ObjectKey;
-use enfilade_core::api::query::FetchedObject;
-use enfilade_core::api::record::ObjectRecord;
-use enfilade_core::api::root::Bucket;
+use enfilade_meta::api::key::ObjectKey;
+use enfilade_meta::api::query::FetchedObject;
+use enfilade_meta::api::record::ObjectRecord;
+use enfilade_meta::api::root::Bucket;
 use http::HeaderValue;
 use s3s::dto::CopySource;
 use s3s::{S3ErrorCode, S3Result};

@@ -1,6 +1,6 @@
-use enfilade_core::api::extension::{ExtendedContent, Extensions, StoredClass};
-use enfilade_core::api::record::{Attributes, Content};
-use enfilade_core::api::residency::{RemoteCopy, Residency};
+use enfilade_meta::api::extension::{ExtendedContent, Extensions, StoredClass};
+use enfilade_meta::api::record::{Attributes, Content};
+use enfilade_meta::api::residency::{RemoteCopy, Residency};
 use enfilade_placement::Stamp;
 
 use super::*;

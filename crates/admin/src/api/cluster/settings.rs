@@ -1,0 +1,112 @@
+//! Cluster-wide settings.
+
+use std::time::Duration;
+
+use enfilade_gateway::remotes::{self, Remote, RemoteKind};
+use enfilade_gateway::{inline, jobs};
+use enfilade_meta::api::level::Level;
+use enfilade_meta::api::root::RootCommand;
+use enfilade_meta::api::tuning::Tuning;
+use http::Uri;
+use tokio::time::timeout;
+
+use crate::api::error::{AdminError, Reply};
+use crate::api::extract::{Cluster, Json};
+use crate::api::metadata::inline_moves::invalid_age;
+use crate::api::table::Access::{Read, Write};
+use crate::api::table::{Route, get, post};
+use crate::health::FACTS_TIMEOUT;
+use crate::model;
+use crate::model::inline::InlineDays;
+use enfilade_recovery::mirror;
+
+pub(in crate::api) fn routes() -> Vec<Route> {
+    let all =
+        "Without a value. Adds `lifecycle_day_seconds` and `inline_days`, and any `backup_tier`.";
+    vec![
+        get("/settings", Read, show)
+            .about("Returns the cluster's settings (`settings show`).")
+            .query("all", all),
+        post("/settings", Write, set)
+            .about("Changes the given settings (`settings set`).")
+            .query("all", all),
+    ]
+}
+
+async fn show(cluster: Cluster, uri: Uri) -> Reply<model::Tuning> {
+    let view = timeout(FACTS_TIMEOUT, cluster.view()).await??;
+    describe(&cluster, view.tuning, &uri).await
+}
+
+async fn set(
+    cluster: Cluster,
+    uri: Uri,
+    Json(request): Json<model::Tuning>,
+) -> Reply<model::Tuning> {
+    let tuning = request.over(cluster.facts().await?.view.tuning);
+    tuning.check().map_err(AdminError::bad_request)?;
+    let mut edits = Vec::new();
+    if let Some(seconds) = request.lifecycle_day_seconds {
+        let range = "the lifecycle day must be from 1 second to 1 day";
+        let edit = jobs::set_day(Duration::from_secs(seconds));
+        edits.push(edit.ok_or_else(|| AdminError::bad_request(range))?);
+        cluster.require_level_2("the lifecycle day").await?;
+    }
+    if let Some(age) = request.inline_days {
+        edits.push(inline::set_cold_days(age.days()).ok_or_else(invalid_age)?);
+        cluster.require_level_2("moving inline objects").await?;
+    }
+    if let Some(name) = &request.backup_tier {
+        cluster.require_level(Level::THIRD, "a backup tier").await?;
+        let name = Some(name.as_str()).filter(|name| *name != "off");
+        let documents = cluster.documents().await?;
+        let is_fit = |one: Remote| one.kind == RemoteKind::Tier && !one.archives() && !one.removing;
+        if let Some(name) =
+            name.filter(|name| !remotes::by_name(&documents, name).is_some_and(is_fit))
+        {
+            return Err(AdminError::bad_request(format!(
+                "cannot copy metadata to {name:?}: it is not a tier with an online storage class; \
+                 see `enfilade tier list`"
+            )));
+        }
+        edits.extend(mirror::set_tier(&*cluster.view().await?, &documents, name));
+    }
+    if !edits.is_empty() {
+        let expected = None;
+        (cluster.submit(RootCommand::EditDocuments { edits, expected })).await?;
+    }
+    cluster.submit(RootCommand::Tune(tuning)).await?;
+    describe(&cluster, tuning, &uri).await
+}
+
+/// Includes the settings of level 2 only for `?all`, because the command line of version 1 rejects
+/// fields that it does not know.
+async fn describe(cluster: &Cluster, tuning: Tuning, uri: &Uri) -> Reply<model::Tuning> {
+    let documents = cluster.documents().await?;
+    let shows_all =
+        uri.query() == Some("all") && cluster.view().await?.level >= Level::SECOND.get();
+    let age = inline::cold_days(&documents).map_or(InlineDays::Off, InlineDays::After);
+    Ok(Json(model::Tuning {
+        drive_failures_ppm: Some(tuning.drive_failures),
+        enclosure_losses_ppm: Some(tuning.enclosure_losses),
+        repair_rate: Some(tuning.repair_rate),
+        pace_floor: Some(tuning.pace_floor),
+        pace_ceiling: Some(tuning.pace_ceiling),
+        lifecycle_day_seconds: shows_all.then(|| jobs::day(&documents).as_secs()),
+        inline_days: shows_all.then_some(age),
+        backup_tier: mirror::tier(&documents).filter(|_| shows_all),
+    }))
+}
+
+impl model::Tuning {
+    /// Overlays the requested settings on the current ones.
+    fn over(&self, now: Tuning) -> Tuning {
+        Tuning {
+            drive_failures: self.drive_failures_ppm.unwrap_or(now.drive_failures),
+            enclosure_losses: self.enclosure_losses_ppm.unwrap_or(now.enclosure_losses),
+            repair_rate: self.repair_rate.unwrap_or(now.repair_rate),
+            pace_floor: self.pace_floor.unwrap_or(now.pace_floor),
+            pace_ceiling: self.pace_ceiling.unwrap_or(now.pace_ceiling),
+        }
+    }
+}

@@ -1,0 +1,163 @@
+//! The limits and shares of tenants.
+
+use enfilade_gateway::subject::{QOS, Subject};
+use enfilade_meta::api::document::{DocumentEdit, DocumentKey, Documents};
+use enfilade_meta::api::qos::{POLICIES_MAX, QosPolicy};
+use enfilade_meta::api::root::{RootCommand, RootRefusal, RootView};
+use enfilade_meta::env::Env;
+use enfilade_placement::RequestId;
+
+use super::subjects;
+use crate::api::error::{AdminError, Reply};
+use crate::api::extract::{Cluster, Json};
+use crate::api::table::Access::{Read, Write};
+use crate::api::table::{Route, get, post};
+use crate::model::qos::{
+    BuiltInName, PolicyChange, PolicyValues, TenantName, TenantPolicies, TenantPolicy,
+};
+use crate::model::subject::SubjectName;
+
+/// The most attempts of an edit while other documents keep changing.
+const ATTEMPTS_MAX: usize = 16;
+
+/// The most shares that a refusal lists.
+const LISTED_MAX: usize = 5;
+
+pub(in crate::api) fn routes() -> Vec<Route> {
+    vec![
+        get("/qos", Read, list).about("Lists the limits and shares (`qos list`, `show`)."),
+        post("/qos", Write, set)
+            .about("Changes the policy of a tenant (`qos set`).")
+            .fails(400, "A value is out of range.")
+            .fails(409, "The shares would exceed 100 %."),
+        post("/qos/remove", Write, remove).about("Removes the policy of a tenant (`qos remove`)."),
+    ]
+}
+
+async fn list(cluster: Cluster) -> Reply<TenantPolicies> {
+    let (documents, view) = (cluster.documents().await?, cluster.view().await?);
+    let policies = policies(&view, &documents);
+    let shares = policies.iter().filter_map(|policy| policy.share);
+    let shares = shares.map(u32::from).sum();
+    Ok(Json(TenantPolicies { policies, shares }))
+}
+
+async fn set(cluster: Cluster, Json(change): Json<PolicyChange>) -> Reply<TenantPolicy> {
+    let PolicyChange { tenant, values } = change;
+    let context = format!("cannot set the QoS policy of {tenant}");
+    let invalid = |reason: &str| AdminError::bad_request(format!("{context}: {reason}"));
+    if values == PolicyValues::default() {
+        return Err(invalid("give a bandwidth, a request rate or a share"));
+    }
+    edit(&cluster, &tenant, |old, all| {
+        let policy = values.over(old.unwrap_or_default());
+        let checked = policy.check();
+        checked.map_err(|error| invalid(&error.to_string()))?;
+        let has_limit = policy.bandwidth.or(policy.requests).is_some();
+        if has_limit && tenant == TenantName::BuiltIn(BuiltInName::Repair) {
+            return Err(invalid(
+                "repair takes only a share; limit its rate per drive with `enfilade settings set \
+                 --pace-ceiling`",
+            ));
+        }
+        match obstacle(&tenant, policy, all) {
+            Some(reason) => Err(AdminError::conflict(format!("{context}: {reason}"))),
+            None => Ok(Some(policy)),
+        }
+    })
+    .await
+}
+
+async fn remove(cluster: Cluster, Json(tenant): Json<TenantName>) -> Reply<TenantPolicy> {
+    edit(&cluster, &tenant, |old, _| match old {
+        Some(_) => Ok(None),
+        None => Err(AdminError::not_found(format!(
+            "{tenant} has no QoS policy; see `enfilade qos list`"
+        ))),
+    })
+    .await
+}
+
+/// The reason why `policy` does not fit beside the policies of the other tenants.
+fn obstacle(tenant: &TenantName, policy: QosPolicy, all: &[TenantPolicy]) -> Option<String> {
+    let others = || all.iter().filter(|other| other.tenant != *tenant);
+    if others().count() >= POLICIES_MAX + BuiltInName::ALL.len() {
+        return Some(format!(
+            "{POLICIES_MAX} buckets and users have a policy, which is the maximum; remove one"
+        ));
+    }
+    let shares = others().filter_map(|other| Some((other.share?, &other.tenant)));
+    let mut shares: Vec<_> = shares.collect();
+    shares.sort_by_key(|(share, _)| std::cmp::Reverse(*share));
+    let taken: u32 = shares.iter().map(|(share, _)| u32::from(*share)).sum();
+    let total = taken + u32::from(policy.share?);
+    let largest = shares.iter().take(LISTED_MAX);
+    let largest = Vec::from_iter(largest.map(|(share, tenant)| format!("{tenant} {share} %")));
+    (total > 100).then(|| {
+        format!(
+            "the shares would add up to {total} %, and only {} % is free; ask for less, or lower \
+             another share ({})",
+            100u32.saturating_sub(taken),
+            largest.join(", ")
+        )
+    })
+}
+
+/// Replaces or removes a policy as `decide` says, given the old one and all policies. The edit
+/// applies only if no document has changed since, so the shares cannot exceed 100 %, and a policy
+/// cannot outlive its user.
+async fn edit(
+    cluster: &Cluster,
+    tenant: &TenantName,
+    decide: impl Fn(Option<QosPolicy>, &[TenantPolicy]) -> Result<Option<QosPolicy>, AdminError>,
+) -> Reply<TenantPolicy> {
+    cluster.require_level_2("QoS").await?;
+    for _ in 0..ATTEMPTS_MAX {
+        let (documents, view) = (cluster.documents().await?, cluster.view().await?);
+        let key = key(&view, &documents, tenant)?;
+        let old = documents.get(&key).map(QosPolicy::of);
+        let new = decide(old, &policies(&view, &documents))?;
+        let command = RootCommand::EditDocuments {
+            edits: vec![match new {
+                Some(policy) => DocumentEdit::put(key, policy.body()),
+                None => DocumentEdit::delete(key),
+            }],
+            expected: Some(documents.revision()),
+        };
+        let request = RequestId::new(Env::real().random.next_u128());
+        match cluster.metadata.root(request, command).await? {
+            Err(RootRefusal::StaleDocument) => continue,
+            outcome => outcome?,
+        };
+        let policy = TenantPolicy::new(tenant.clone(), new.unwrap_or_default());
+        return Ok(Json(policy));
+    }
+    Err(AdminError::unavailable(format!(
+        "cannot change the QoS policy of {tenant}: the cluster's settings keep changing; retry"
+    )))
+}
+
+fn key(
+    view: &RootView,
+    documents: &Documents,
+    tenant: &TenantName,
+) -> Result<DocumentKey, AdminError> {
+    let subject = match tenant.clone() {
+        TenantName::Bucket(name) => SubjectName::Bucket(name),
+        TenantName::User(name) => SubjectName::User(name),
+        TenantName::BuiltIn(name) => return Ok(name.tenant().key()),
+    };
+    Ok(subjects::resolve(view, documents, &subject)?.key(QOS))
+}
+
+fn policies(view: &RootView, documents: &Documents) -> Vec<TenantPolicy> {
+    let named = Subject::all(documents, QOS).filter_map(|(subject, document)| {
+        let name = subjects::name_of(view, &subject)?;
+        Some(TenantPolicy::new(name.into(), QosPolicy::of(document)))
+    });
+    let built_in = BuiltInName::ALL.map(|name| {
+        let policy = documents.get(&name.tenant().key()).map(QosPolicy::of);
+        TenantPolicy::new(TenantName::BuiltIn(name), policy.unwrap_or_default())
+    });
+    named.chain(built_in).collect()
+}
