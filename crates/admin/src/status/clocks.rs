@@ -4,8 +4,10 @@ use enfilade_meta::api::clocks::{DEVIATION_MAX, TrustedTime, agreed_ms, trusted_
 use enfilade_meta::api::encoding::decode;
 use enfilade_placement::PartitionId;
 
-use super::{Facts, duration};
+use super::verdict::enclosure_subject;
+use super::{Facts, codes, duration};
 use crate::model::WrongClock;
+use crate::model::health::HealthFinding;
 
 pub(super) fn wrong(facts: &Facts) -> Vec<WrongClock> {
     let voters = facts.view.replicas_of(PartitionId::ROOT);
@@ -21,34 +23,37 @@ pub(super) fn wrong(facts: &Facts) -> Vec<WrongClock> {
         .collect()
 }
 
-/// Whether the jump that awaits confirmation was found at a start.
-fn is_after_stop(facts: &Facts) -> bool {
+/// Whether the jump that awaits confirmation was seen while the replica ran. Otherwise a long stop
+/// may explain it. Below level 5, nothing tells the two apart.
+fn has_jumped_running(facts: &Facts) -> bool {
     let document = facts.documents.get(&trusted_key());
     let time = document.and_then(|it| decode::<TrustedTime>(&it.body).ok());
-    time.is_some_and(|time| time.is_after_stop)
+    time.is_some_and(|time| !time.is_after_stop)
 }
 
-pub(super) fn reason(clock: &WrongClock, facts: &Facts) -> String {
+/// A date that a long stop explains is only a warning: the cluster has no fault, and erases late.
+pub(super) fn finding(clock: &WrongClock, facts: &Facts) -> HealthFinding {
     let id = clock.enclosure;
+    let subject = enclosure_subject(id);
     let by = duration(clock.ahead_seconds.unsigned_abs());
     let side = match clock.ahead_seconds > 0 {
         true => "ahead of",
         false => "behind",
     };
+    let confirm = "correct the clock, or run `enfilade cluster confirm-clock` if it is right";
     match clock.jumped {
-        true if is_after_stop(facts) => format!(
-            "enclosure {id} started with a date {by} after the cluster last ran, and expiry and \
-             retention count no stop of over four days: correct the clock, or run `enfilade \
-             cluster confirm-clock` if it is right"
-        ),
-        true => format!(
+        true if has_jumped_running(facts) => codes::WRONG_CLOCK.of(subject, format!(
             "the clock of enclosure {id} has jumped ahead by {by}, and expiry and retention do not \
-             follow it: correct the clock, or run `enfilade cluster confirm-clock` if it is right"
-        ),
-        false => format!(
+             follow it: {confirm}"
+        )),
+        true => codes::CLOCK_UNCONFIRMED.of(subject, format!(
+            "enclosure {id} has a date {by} after the last one that the cluster trusted, and \
+             expiry and retention count no stop of over four days: {confirm}"
+        )),
+        false => codes::WRONG_CLOCK.of(subject, format!(
             "the clock of enclosure {id} is {by} {side} the time that most metadata replicas show: \
              run a time service on every host; see `enfilade doctor`"
-        ),
+        )),
     }
 }
 
@@ -62,6 +67,7 @@ mod tests {
     use enfilade_placement::EnclosureId;
 
     use super::*;
+    use crate::model::doctor::Severity;
 
     /// The reasons for clocks that are given as (shown, trusted) hours.
     fn reasons(voters: u32, clocks: &[(u64, u64)]) -> Vec<String> {
@@ -75,7 +81,10 @@ mod tests {
             facts.clocks.insert(EnclosureId::new(id), reading);
         }
         let wrong = wrong(&facts);
-        wrong.iter().map(|clock| reason(clock, &facts)).collect()
+        wrong
+            .iter()
+            .map(|clock| finding(clock, &facts).problem)
+            .collect()
     }
 
     #[test]
@@ -101,20 +110,26 @@ mod tests {
             ahead_seconds: 5 * 86_400,
             jumped: true,
         };
-        for (is_after_stop, words) in [(true, "started with a date"), (false, "has jumped")] {
-            let time = TrustedTime {
-                is_after_stop,
-                ..TrustedTime::default()
-            };
-            let body = encode(&time).into();
-            let documents = [(trusted_key(), Document { revision: 1, body })];
+        for (is_after_stop, code, severity) in [
+            (Some(true), "clock_unconfirmed", Severity::Warning),
+            (None, "clock_unconfirmed", Severity::Warning),
+            (Some(false), "wrong_clock", Severity::Failure),
+        ] {
+            let documents = is_after_stop.map(|is_after_stop| {
+                let time = TrustedTime {
+                    is_after_stop,
+                    ..TrustedTime::default()
+                };
+                let body = encode(&time).into();
+                (trusted_key(), Document { revision: 1, body })
+            });
             let facts = Facts {
                 documents: Arc::new(documents.into_iter().collect()),
                 ..Facts::default()
             };
-            let reason = reason(&clock, &facts);
-            assert!(reason.contains(words), "{reason}");
-            assert!(reason.contains("`enfilade cluster confirm-clock`"));
+            let found = finding(&clock, &facts);
+            assert_eq!((found.code.as_str(), found.severity), (code, severity));
+            assert!(found.problem.contains("`enfilade cluster confirm-clock`"));
         }
     }
 }

@@ -165,6 +165,8 @@ codes! {
     ONLY_COPIES_UNREACHABLE = Code::new("only_copies_unreachable", Failure,
         ["They cannot be read, unless another tier has a copy.", "tier list"])
         .reads(Service::Some).ends("serves its objects again");
+    CLOCK_UNCONFIRMED = Code::new("clock_unconfirmed", Warning,
+        ["Expiry and retention run late.", "cluster confirm-clock"]);
     VAULT_FAILING = Code::new("vault_failing", Warning,
         ["Objects with its keys are unavailable.", "doctor"])
         .reads(Service::Some).writes(Service::Some).ends("is reachable again");

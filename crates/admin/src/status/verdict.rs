@@ -63,10 +63,8 @@ pub(super) fn failures(
     let leaderless = children.filter(|it| !it.replicas.is_empty() && it.leader.is_none());
     found.extend(leaderless.map(|child| no_leader(&child)));
     found.extend(status.meta_devices.iter().flat_map(device_failures));
-    for clock in &status.wrong_clocks {
-        let reason = super::clocks::reason(clock, facts);
-        found.push(codes::WRONG_CLOCK.of(enclosure_subject(clock.enclosure), reason));
-    }
+    let clocks = status.wrong_clocks.iter();
+    found.extend(clocks.map(|clock| super::clocks::finding(clock, facts)));
     found.extend(data_failures(status));
     let doubts = facts.inspection.doubts(true);
     found.extend(doubts.map(|text| codes::DATA_IN_DOUBT.found(text)));
