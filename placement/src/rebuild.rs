@@ -31,8 +31,6 @@ pub struct RebuildSpeed {
     pub measured: Option<u64>,
     /// The speed of an enclosure's link.
     pub link: u64,
-    /// Whether the survivors of a volume are read once for all its lost members.
-    pub shares_reads: bool,
     /// The size of a full shard. One drive rebuilds it, however many others are idle.
     pub shard_bytes: u64,
 }
@@ -95,10 +93,8 @@ impl RebuildSpeed {
             false => (all, enclosures),
         };
         let rate = self.on(near.saturating_sub(1)).min(over_links(links, 1));
-        let lost = match self.shares_reads {
-            true => (width / enclosures.max(1)).max(1),
-            false => 1,
-        };
+        // The survivors of a volume are read once for all its lost members.
+        let lost = (width / enclosures.max(1)).max(1);
         let others = self.on(all.saturating_sub(largest));
         let others = others.min(over_links(enclosures.saturating_sub(1), lost));
         let at = |bytes, rate: u64| Rates::repair_hours(bytes, rate as f64, WAIT_HOURS);
@@ -130,24 +126,22 @@ mod tests {
 
     #[test]
     fn on_fast_drives_a_rebuild_takes_as_long_as_its_reads_need_the_links() {
-        let hours = |code: &str, link, shares_reads| {
+        let hours = |code: &str, link| {
             let speed = RebuildSpeed {
                 per_drive: 1 << 30,
                 ceiling: 1 << 30,
                 drives_max: 4096,
                 measured: None,
                 link,
-                shares_reads,
                 shard_bytes: 64 << 30,
             };
             let times = speed.times(code.parse().unwrap(), &[24; 8], 21_000_000_000_000);
             (times.enclosure_hours - WAIT_HOURS).round()
         };
         // 504 TB, k times, over half of seven links.
-        assert_eq!(hours("4+2", LINK_ASSUMED, true), 13.0);
-        assert_eq!(hours("12+4", LINK_ASSUMED, false), 38.0);
-        assert_eq!(hours("12+4", LINK_ASSUMED, true), 21.0);
-        assert_eq!(hours("12+4", LINK_ASSUMED / 4, true), 83.0);
+        assert_eq!(hours("4+2", LINK_ASSUMED), 13.0);
+        assert_eq!(hours("12+4", LINK_ASSUMED), 21.0);
+        assert_eq!(hours("12+4", LINK_ASSUMED / 4), 83.0);
     }
 
     #[test]
@@ -159,7 +153,6 @@ mod tests {
                 drives_max: 4096,
                 measured: None,
                 link: LINK_ASSUMED,
-                shares_reads: true,
                 shard_bytes: 64 << 30,
             };
             let times = speed.times("4+2".parse().unwrap(), &vec![24; enclosures], drive_bytes);

@@ -2,6 +2,7 @@
 
 pub(crate) mod drives;
 pub(crate) mod extraction;
+pub(crate) mod floor;
 pub(crate) mod gateway;
 pub(crate) mod identity;
 pub(crate) mod incarnation;

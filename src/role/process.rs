@@ -27,6 +27,7 @@ use enfilade_recovery::catalog;
 use prometheus::Registry;
 
 use crate::deploy::owner::Owner;
+use crate::role::floor;
 
 use crate::role::drives::{self, DeferredNodes, DriveSources, Node};
 use crate::role::extraction::{ExtractionWorker, Reader};
@@ -299,7 +300,10 @@ impl Process {
 
     /// Waits for the cluster, registers the enclosure, and starts the remaining components.
     async fn join(&mut self, drives: Option<DriveSources>) -> Result<()> {
-        self.await_cluster().await?;
+        let view = self.await_cluster().await?;
+        let unheard = self.identity.enclosure.filter(|_| self.meta.is_none());
+        let metadata = self.metadata.as_ref();
+        floor::reach(&self.admin, metadata, &self.env, view, unheard.as_slice()).await;
         if self.config.node.is_some() || self.config.meta.is_some() {
             let id = self.register().await?;
             self.identity.enclosure = Some(id);

@@ -33,7 +33,8 @@ use enfilade_host::settings::tls::TlsConfig;
 use enfilade_host::signals::StopSignals;
 use enfilade_host::transport::Transport;
 use enfilade_host::{layout, lock, os, telemetry};
-use enfilade_meta::api::level::Level;
+use enfilade_meta::api::MetadataClient;
+use enfilade_meta::api::root::RootView;
 use enfilade_meta::env::Env;
 use enfilade_meta::workers::Supervisor;
 use parking_lot::Mutex;
@@ -47,6 +48,12 @@ use crate::up::prepare::{PreparedFolder, prepare};
 
 /// How long the start waits for an active master key before it serves without one.
 const KEYRING_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// The start fails if the metadata service has no quorum after this time.
+const METADATA_TIMEOUT: Duration = Duration::from_secs(90);
+
+/// The pause between two checks for that quorum.
+const METADATA_PAUSE: Duration = Duration::from_millis(200);
 
 /// Runs a cluster until a stop signal arrives.
 ///
@@ -265,6 +272,17 @@ async fn start(startup: &Startup, prepared: PreparedFolder) -> Result<RunningClu
     })
 }
 
+/// Waits for the first response of the metadata service, for up to [`METADATA_TIMEOUT`].
+async fn first_view(metadata: &dyn MetadataClient, env: &Env) -> Result<RootView> {
+    let end = env.clock.now() + METADATA_TIMEOUT;
+    loop {
+        match metadata.watch(0, Duration::ZERO).await {
+            Err(_) if env.clock.now() < end => env.clock.sleep(METADATA_PAUSE).await,
+            answer => return answer.context("the metadata service does not respond"),
+        }
+    }
+}
+
 /// Ends a copy's ownership of the tiers of its original, and its replication, and separates their
 /// identifiers. It must precede the gateway's requests and jobs.
 async fn disown(admin: &Admin, gateway: &Gateway) -> Result<()> {
@@ -273,17 +291,12 @@ async fn disown(admin: &Admin, gateway: &Gateway) -> Result<()> {
     }
     let view = gateway.view();
     let record = async {
-        let root = view.refresh().await?;
-        // Level 3 needs the partitions, which a restore may load for hours. Its end does the rest.
-        let level = match root.is_recovering() {
-            true => Level::new(root.level).min(Level::SECOND),
-            false => Level::new(root.level),
-        };
-        // Level 1 has no documents, and so no tiers or rules.
-        if level >= Level::SECOND {
-            admin.record_copy(level).await?;
-            view.refresh().await?;
+        // A restore may load the partitions for hours, so its end skips the identifiers.
+        match view.refresh().await?.is_recovering() {
+            true => admin.disown_copy().await?,
+            false => admin.record_copy().await?,
         }
+        view.refresh().await?;
         anyhow::Ok(())
     };
     let result = record.await;

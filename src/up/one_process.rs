@@ -27,6 +27,7 @@ use enfilade_storage_node::host::Host;
 use parking_lot::Mutex;
 
 use crate::role::drives::{self, DriveSources, EmbeddedDrive, Node};
+use crate::role::floor;
 use crate::role::gateway;
 use crate::role::meta::{self, Meta, OPEN_VOLUMES};
 use crate::up::bootstrap::{ClusterSetup, is_removed};
@@ -98,6 +99,11 @@ impl OneProcess {
     async fn begin(&self, startup: &Startup) -> Result<Gateway> {
         let mut setup = self.setup.lock().await;
         setup.format_new()?;
+        let metadata = self.metadata.as_ref();
+        let view = super::first_view(metadata, &self.env).await?;
+        let members = setup.description.members.iter().map(|member| member.id);
+        let unheard = Vec::from_iter(members.filter(|id| *id != META));
+        floor::reach(&startup.admin, metadata, &self.env, view, &unheard).await;
         startup.follow_transport();
         // Join sequentially, so that chain positions follow enclosure ids.
         let mut removed = Vec::new();

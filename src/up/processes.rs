@@ -21,10 +21,13 @@ use enfilade_host::settings::{
 };
 use enfilade_meta::api::MetadataClient;
 use enfilade_meta::api::root::Addresses;
+use enfilade_meta::api::root::RootView;
 use enfilade_meta::env::Env;
 use enfilade_placement::EnclosureId;
 
+use super::{METADATA_PAUSE, METADATA_TIMEOUT, first_view};
 use crate::role::drives::DeferredNodes;
+use crate::role::floor;
 use crate::role::gateway;
 use crate::role::meta::{self, OPEN_VOLUMES};
 use crate::up::Startup;
@@ -34,12 +37,6 @@ use crate::up::children::{Children, Stop};
 use crate::up::description::Member;
 use crate::up::ports;
 use crate::up::restore;
-
-/// The start fails if the metadata service has no quorum after this time.
-const METADATA_TIMEOUT: Duration = Duration::from_secs(90);
-
-/// The pause between two checks for that quorum.
-const METADATA_PAUSE: Duration = Duration::from_millis(200);
 
 /// The processes of a cluster.
 pub(crate) struct Processes {
@@ -112,7 +109,8 @@ impl Processes {
         let _ = startup.admin.metadata.set(Arc::clone(&metadata));
         let _ = self.metadata.set(Arc::clone(&metadata));
         let answered = self.await_metadata(metadata.as_ref(), &ids).await;
-        answered.map_err(|error| setup.with_restore_steps(error))?;
+        let view = answered.map_err(|error| setup.with_restore_steps(error))?;
+        floor::reach(&startup.admin, metadata.as_ref(), &self.env, view, &[]).await;
         startup.follow_transport();
         let removed = self
             .register_new(&setup, metadata.as_ref(), configs)
@@ -173,12 +171,7 @@ impl Processes {
     }
 
     /// Waits until the metadata service has a quorum.
-    async fn await_metadata(&self, metadata: &dyn MetadataClient, ids: &[u32]) -> Result<()> {
-        let answers = async {
-            while metadata.watch(0, Duration::ZERO).await.is_err() {
-                self.env.clock.sleep(METADATA_PAUSE).await;
-            }
-        };
+    async fn await_metadata(&self, metadata: &dyn MetadataClient, ids: &[u32]) -> Result<RootView> {
         let all_ended = async {
             while ids
                 .iter()
@@ -188,7 +181,7 @@ impl Processes {
             }
         };
         tokio::select! {
-            () = answers => return Ok(()),
+            Ok(view) = first_view(metadata, &self.env) => return Ok(view),
             () = all_ended => {}
             () = self.env.clock.sleep(METADATA_TIMEOUT) => {}
         }

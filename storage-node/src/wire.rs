@@ -9,7 +9,7 @@
 //! | `POST /shard/v1/read` | `ReadRequest` | one [`RangeHead`] per range, blocks |
 //! | `POST /shard/v1/inventory` | `InventoryRequest` | `InventoryPage` |
 //! | `POST /shard/v1/filter` | [`Checksum`], `FilterRequest` | [`Checksum`], the results |
-//! | `POST /shard/v1/probe` | [`PortProbe`] | status 204; 404 from the first release |
+//! | `POST /shard/v1/probe` | [`PortProbe`] | status 204 |
 //!
 //! An error is a status of 400 or more with a `ShardError` as the head. Every request carries the
 //! cluster's credential as a bearer token. A connection that begins with a TLS handshake uses

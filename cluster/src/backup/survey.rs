@@ -20,7 +20,6 @@ use super::stores::Store;
 use super::verdict::{LAG_MAX_MS, LogPosition, Medium, Request, SavedState, newest_root};
 use super::{BackupError, GroupFile, MANIFEST, Manifest, manifest, read};
 use crate::api::encoding::decode;
-use crate::api::level::Level;
 use crate::api::root::{Bucket, RootView};
 use crate::root::{self, documents};
 
@@ -240,15 +239,6 @@ impl Survey {
         for folder in survey.places.stores.clone() {
             if let Err(error) = survey.add_store(&folder) {
                 skip(&name_of(&folder), Some(error));
-            }
-        }
-        if survey.places.request() == Request::Latest {
-            // Loading would raise the cluster's level unasked.
-            for root in &mut survey.roots {
-                root.state.is_loadable &= root
-                    .view
-                    .as_ref()
-                    .is_some_and(|view| view.level >= Level::THIRD.get());
             }
         }
         survey

@@ -3,14 +3,12 @@
 use super::Lines;
 use crate::api::clocks::{ClockReading, TrustedTime, trusted_key};
 use crate::api::command::GroupTime;
-use crate::api::level::Level;
 use crate::call::{Answer, Call};
 
 #[test]
 fn the_calls_about_clocks_stay_as_they_are() {
     let mut lines = Lines::default();
     for (name, call) in [("clock", Call::Clock), ("agreed-time", Call::AgreedTime)] {
-        assert_eq!(call.since(), Level::FOURTH);
         lines.add(name, &call);
     }
     let reading = ClockReading {

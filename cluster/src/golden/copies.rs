@@ -2,7 +2,6 @@
 
 use super::Lines;
 use crate::api::command::PartitionCommand;
-use crate::api::level::Level;
 use crate::api::root::RootCommand;
 
 #[test]
@@ -10,7 +9,6 @@ fn skips_keep_their_encoding() {
     let mut lines = Lines::default();
     let stamps = PartitionCommand::SkipStamps(300);
     let buckets = RootCommand::SkipBucketIds(301);
-    assert_eq!([stamps.since(), buckets.since()], [Level::THIRD; 2]);
     lines.add("skip-stamps", &stamps);
     lines.add("skip-bucket-ids", &buckets);
     lines.compare("level3-copies.txt");

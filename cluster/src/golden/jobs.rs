@@ -5,7 +5,6 @@ use enfilade_placement::{BucketId, ChainId, EnclosureId, Stamp};
 use super::Lines;
 use crate::api::command::{ETags, PartitionCommand};
 use crate::api::extension::Amendment;
-use crate::api::level::Level;
 use crate::api::residency::RemoteId;
 use crate::api::root::RootCommand;
 use crate::api::work::{JobId, Queue, TaskOp};
@@ -30,7 +29,6 @@ fn the_commands_of_jobs_keep_their_encoding() {
     let (bucket, revision) = (BucketId::new(300), 7);
     let renew = RootCommand::RenewBucket { bucket, revision };
     lines.add("renew-bucket", &renew);
-    assert_eq!(renew.since(), Level::THIRD);
     let op = TaskOp::Acknowledge {
         fence: 300,
         queue: Queue::Placement,
@@ -39,10 +37,8 @@ fn the_commands_of_jobs_keep_their_encoding() {
     let job = JobId(7);
     let acknowledge = PartitionCommand::Task { job, op };
     lines.add("acknowledge", &acknowledge);
-    assert_eq!(acknowledge.since(), Level::THIRD);
     let (id, enclosures) = (ChainId::new(2), [300, 1].map(EnclosureId::new).to_vec());
     let order = RootCommand::OrderChain { id, enclosures };
     lines.add("order-chain", &order);
-    assert_eq!(order.since(), Level::THIRD);
     lines.compare("level3-jobs.txt");
 }

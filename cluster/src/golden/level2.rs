@@ -108,7 +108,7 @@ fn root_commands() -> [(&'static str, RootCommand); 4] {
         }),
     };
     [
-        ("init-at", RootCommand::InitAt(birth, Level::SECOND)),
+        ("init-at", RootCommand::InitAt(birth, Level::new(2))),
         ("create-bucket-with", create),
         ("edit-documents", edit),
         ("if-bucket", guarded),

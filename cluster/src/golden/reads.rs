@@ -8,7 +8,6 @@ use enfilade_placement::{BlobId, BucketId, ClusterId, GatewayId, Incarnation};
 use super::Lines;
 use crate::api::heartbeat::GatewayHeartbeat;
 use crate::api::key::ObjectKey;
-use crate::api::level::Level;
 use crate::api::reads::{DataId, ReadReport, Retention};
 use crate::call::{Answer, Call};
 
@@ -28,14 +27,12 @@ fn reports_of_reads_keep_their_encoding_and_their_hashes() {
         unnamed: Some(seconds(4)),
         needs: needs.clone(),
     });
-    assert_eq!([report.since(), Call::Retention.since()], [Level::THIRD; 2]);
     lines.add("call-reads", &report);
     lines.add("call-retention", &Call::Retention);
     let spare = seconds(140);
     let retention = Answer::Retention(Retention { spare, needs });
     lines.add("answer-retention", &retention);
     let partition = enfilade_placement::PartitionId::new(5);
-    assert_eq!(Call::DeadVolumes { partition }.since(), Level::THIRD);
     lines.add("call-dead-volumes", &Call::DeadVolumes { partition });
     let volumes = crate::api::pending::DueVolumes::Any;
     lines.add("answer-dead-volumes", &Answer::DeadVolumes(volumes));

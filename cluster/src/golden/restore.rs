@@ -1,20 +1,18 @@
 //! The formats that level 3 added to backups and restores.
 
-use enfilade_core::api::loading::{Loading, Offer};
-use enfilade_core::backup::changes::{Frame, Place, Point, Range};
-use enfilade_core::call::{Answer, Call};
+use enfilade_meta::api::loading::{Loading, Offer};
+use enfilade_meta::backup::changes::{Frame, Place, Point, Range};
+use enfilade_meta::call::{Answer, Call};
 use enfilade_placement::{BucketId, ClusterId, EnclosureId, Epoch, Incarnation, PartitionId};
 
 use super::Lines;
 use crate::api::key::RowPrefix;
-use crate::api::level::Level;
 use crate::api::root::RootCommand;
 
 #[test]
 fn commands_and_saved_changes_keep_their_encodings() {
     let mut lines = Lines::default();
     lines.add("end-retention", &RootCommand::EndRetention);
-    assert_eq!(RootCommand::EndRetention.since(), Level::THIRD);
     let range = Range {
         epoch: Epoch::new(2),
         start: RowPrefix::of_bucket(BucketId::new(3)),
@@ -32,7 +30,6 @@ fn commands_and_saved_changes_keep_their_encodings() {
         complete: true,
     };
     lines.add("offer-partitions", &offer);
-    assert_eq!(offer.since(), Level::THIRD);
     let loading = Loading {
         folder: Some("/backup".to_owned()),
         incarnation: Incarnation::new(1),
@@ -56,4 +53,11 @@ fn commands_and_saved_changes_keep_their_encodings() {
     let entries = [(PartitionId::new(1), 2)].into();
     lines.add("loaded-entries-answer", &Answer::LoadedEntries(entries));
     lines.compare("level3-restore.txt");
+}
+
+#[test]
+fn the_raise_of_a_recovering_cluster_keeps_its_encoding() {
+    let mut lines = Lines::default();
+    lines.add("reach-floor", &RootCommand::ReachFloor);
+    lines.compare("level5-floor.txt");
 }

@@ -388,6 +388,7 @@ const fn command_name(command: &RootCommand) -> &'static str {
         | RootCommand::RenewBucket { .. }
         | RootCommand::OrderChain { .. }
         | RootCommand::SkipBucketIds(_) => "level-3",
+        RootCommand::ReachFloor => "level-5",
     }
 }
 

@@ -143,11 +143,18 @@ impl MetadataService {
         let request = RequestId::new(self.0.env.random.next_u128());
         let deadline = GroupTime(DEADLINE_MS);
         loop {
+            // Even a refused command enters the log, where an older replica may fail to decode it.
+            if self
+                .local_view()
+                .is_ok_and(|view| view.revision > 0 && view.cluster == cluster)
+            {
+                return Ok(());
+            }
             self.lead_if_unborn().await;
             let envelope = RootEnvelope {
                 request,
                 deadline,
-                command: self.init_command(birth.clone()),
+                command: RootCommand::InitAt(birth.clone(), self.levels().newest()),
             };
             match self.propose_root(&envelope).await {
                 Ok(Ok(_)) => return Ok(()),
@@ -158,15 +165,6 @@ impl MetadataService {
                     self.look_again(end, "the root group has no leader").await?;
                 }
             }
-        }
-    }
-
-    /// Even a refused command enters the log, and a replica of the first release stops at one that
-    /// it cannot decode. An existing cluster therefore gets the command of level 1.
-    pub(super) fn init_command(&self, birth: BootstrapParams) -> RootCommand {
-        match self.local_view() {
-            Ok(view) if view.revision > 0 => RootCommand::Init(birth),
-            _ => RootCommand::InitAt(birth, self.levels().newest()),
         }
     }
 

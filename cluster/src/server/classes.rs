@@ -11,7 +11,6 @@ use parking_lot::Mutex;
 use super::{MetadataService, read};
 use crate::api::class::{CLASS_KIND, ClassCatalog, DEFAULT_KIND, POOL_KIND};
 use crate::api::document::{DocumentKey, Documents, SPACE_SHORTAGE, SPACE_WANTED};
-use crate::api::level::Level;
 use crate::api::pools::CATALOG_KINDS;
 use crate::api::root::RootView;
 use crate::api::{MetadataClient, Result, space};
@@ -96,9 +95,7 @@ impl ShortageWatch {
     /// Reads the documents if the root state has changed, from the local rows if `is_local`. After
     /// a failure, the next call tries again.
     pub(super) async fn check(&mut self, service: &MetadataService, is_local: bool) {
-        let is_new = |view: &Arc<RootView>| {
-            view.revision != self.checked && Level::new(view.level) >= Level::SECOND
-        };
+        let is_new = |view: &Arc<RootView>| view.revision != self.checked;
         let view = service.known_view().filter(is_new);
         let now = service.0.env.clock.now();
         if let Some(view) = view

@@ -104,8 +104,7 @@ impl MetadataService {
     }
 
     async fn poll_clocks(&self, client: &dyn MetadataClient) -> Result<Option<Mark>> {
-        let view = self.known_view();
-        let Some(view) = view.filter(|view| Level::new(view.level) >= Level::FOURTH) else {
+        let Some(view) = self.known_view() else {
             return Ok(None);
         };
         let voters = view.replicas_of(PartitionId::ROOT);
@@ -243,7 +242,7 @@ impl MetadataService {
         }
     }
 
-    /// The Unix time by which data may be erased. Below level 4, it is this service's own.
+    /// The Unix time by which data may be erased.
     ///
     /// # Errors
     /// While fewer than a majority of the clocks are known.
@@ -253,10 +252,8 @@ impl MetadataService {
             return Ok(wall.ms);
         }
         let agreed = *self.0.clocks.agreed.lock();
-        let is_early = || (self.known_view()).is_some_and(|it| it.level < Level::FOURTH.get());
         match agreed {
             Some(agreed) => Ok(agreed.ms_at(wall.at)),
-            None if is_early() => Ok(wall.ms),
             None => Err(MetadataError::Unavailable(
                 "too few metadata replicas have told their time yet; retry later".to_owned(),
             )),

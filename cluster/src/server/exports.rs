@@ -16,7 +16,6 @@ use super::MetadataService;
 use crate::api::Result;
 use crate::api::encoding::encode;
 use crate::api::error::MetadataError;
-use crate::api::level::Level;
 use crate::api::restore::{ExportHead, ExportPart, ExportQuery};
 use crate::backup::verdict::LogPosition;
 use crate::backup::writes::{SEARCHED, last_write};
@@ -133,16 +132,14 @@ impl MetadataService {
         let export = group.export().await.map_err(failed)?;
         let empty = || MetadataError::Unavailable(format!("group {id} has no rows yet"));
         let (export, (term, index)) = export.ok_or_else(empty)?;
-        let mut position = None;
-        if self.levels().cluster() >= Level::FOURTH {
-            let recent = move || group.applied_from(index.saturating_sub(SEARCHED), index);
-            let recent = crate::env::spawn_blocking(recent).await;
-            let recent = recent
-                .map_err(|error| failed(error.into()))?
-                .map_err(failed)?;
-            let end = LogPosition::new(term, index);
-            position = Some(encode(&[end, last_write(id, &recent, end)]));
-        }
+
+        let recent = move || group.applied_from(index.saturating_sub(SEARCHED), index);
+        let recent = crate::env::spawn_blocking(recent).await;
+        let recent = recent
+            .map_err(|error| failed(error.into()))?
+            .map_err(failed)?;
+        let end = LogPosition::new(term, index);
+        let position = Some(encode(&[end, last_write(id, &recent, end)]));
         let (start, end) = range_of(&export.ranges).unwrap_or_default();
         if query.at.as_ref().is_some_and(|at| *at != start) {
             let text = format!("partition {id} does not start at the requested key");

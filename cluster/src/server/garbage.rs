@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use enfilade_meta::bugs::Bug;
 
+use crate::api::MetadataClient as _;
 use crate::api::Result;
 use crate::api::error::MetadataError;
 use crate::api::garbage::{GarbageEntry, GarbageQuery};
-use crate::api::level::Level;
 use crate::api::reads::Retention;
 use crate::client::in_process;
 use crate::server::{MetadataService, read};
@@ -31,7 +31,7 @@ impl MetadataService {
         if Bug::EarlyGarbage.is_on() {
             query.spare = Duration::ZERO;
         }
-        let retention = match query.spare > grace && self.levels().cluster() >= Level::THIRD {
+        let retention = match query.spare > grace {
             true => Box::pin(self.recent_retention()).await,
             false => None,
         };
@@ -55,7 +55,7 @@ impl MetadataService {
             *last = Some(tokio::select! {
                 biased;
                 () = clock.sleep(FRESH) => (clock.now(), None),
-                retention = client.ask_retention() => (now, retention.ok().map(Arc::new)),
+                retention = client.retention() => (now, retention.ok().map(Arc::new)),
             });
         }
         last.as_ref().and_then(|(_, retention)| retention.clone())

@@ -258,8 +258,6 @@ impl GrpcService for GrpcHandler {
 
     async fn calls(&self, request: Request<Envelope>) -> Result<Response<Envelope>, Status> {
         let group = self.admit(&request)?;
-        let allowed = self.service.levels().allow("a batch", Level::SECOND);
-        allowed.map_err(|error| Status::invalid_argument(error.to_string()))?;
         let calls: Vec<Call> = open(request.get_ref())?;
         if calls.len() > BATCH_LEN_MAX {
             let count = calls.len();

@@ -11,6 +11,7 @@ mod clocks;
 mod control;
 mod device;
 mod exports;
+mod floor;
 mod garbage;
 pub mod grpc;
 mod leases;
@@ -206,6 +207,7 @@ impl MetadataService {
     }
 
     async fn answer(&self, call: &Call, newest: Level) -> Result<Answer> {
+        self.check_floor(call)?;
         let enter = |group| self.0.room.take(group, 1);
         let _stay = call.group().map(enter).transpose()?;
         match call {
@@ -216,7 +218,10 @@ impl MetadataService {
             Call::Root(envelope) => {
                 if matches!(
                     envelope.command,
-                    RootCommand::Tick { .. } | RootCommand::Init(_) | RootCommand::InitAt(..)
+                    RootCommand::Tick { .. }
+                        | RootCommand::Init(_)
+                        | RootCommand::InitAt(..)
+                        | RootCommand::ReachFloor
                 ) {
                     return Err(MetadataError::Invalid(
                         "clients may not propose this command".to_owned(),
@@ -225,6 +230,7 @@ impl MetadataService {
                 if let Some(refusal) = self.refuse_level(&envelope.command)? {
                     return Ok(Answer::Root(Err(refusal)));
                 }
+                self.allow("the command", envelope.command.since())?;
                 self.check_root_room(&envelope.command)?;
                 self.propose_root(envelope).await.map(Answer::Root)
             }
@@ -335,9 +341,9 @@ impl MetadataService {
         }
     }
 
-    /// Proposes a leader-only command, which is applied regardless of deadline and epoch.
+    /// Proposes a leader-only command, which is applied regardless of deadline and epoch. The
+    /// caller checks the cluster's level.
     async fn lead(&self, group: &Group, command: PartitionCommand) -> Result<KeyReply> {
-        self.allow("the command", command.since())?;
         let envelope = PartitionEnvelope {
             request: RequestId::new(self.0.env.random.next_u128()),
             deadline: GroupTime(u64::MAX),
@@ -357,11 +363,10 @@ impl MetadataService {
     }
 
     pub(crate) async fn propose_root(&self, envelope: &RootEnvelope) -> Result<RootOutcome> {
-        self.allow("the command", envelope.command.since())?;
         let group = self.group(PartitionId::ROOT)?;
         let command = Bytes::from(encode(envelope));
         // Clients choose the size of documents, and an entry must fit in a replication message.
-        if envelope.command.since() >= Level::SECOND && command.len() > APPEND_BYTES_MAX {
+        if command.len() > APPEND_BYTES_MAX {
             let text = format!("the change is larger than {APPEND_BYTES_MAX} bytes");
             return Ok(Err(RootRefusal::DocumentLimit(text)));
         }

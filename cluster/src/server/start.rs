@@ -302,9 +302,9 @@ impl MetadataService {
         self.supervise("meta_root_watch", Self::follow);
         self.supervise("meta_reachability", Self::watch_reachability);
         self.supervise("meta_heartbeat", Self::tell_roles);
-        self.supervise("meta_clocks", Self::compare_clocks);
+        self.supervise_from_floor("meta_clocks", Self::compare_clocks);
         self.supervise("meta_short_results", Self::shorten_results);
-        self.supervise("meta_pending_report", Self::report_pending);
+        self.supervise_from_floor("meta_pending_report", Self::report_pending);
         if let Some((database, device)) = rocks {
             self.supervise("meta_other_devices", Self::follow_devices);
             let monitor = Arc::new(Mutex::new(DeviceMonitor::new(device, database)));
@@ -320,6 +320,17 @@ impl MetadataService {
     {
         let service = self.clone();
         self.0.workers.spawn(name, move || run(service.clone()));
+    }
+
+    fn supervise_from_floor<W>(&self, name: &'static str, run: fn(Self) -> W)
+    where
+        W: Future<Output = ()> + Send + 'static,
+    {
+        self.supervise(name, move |service| async move {
+            if service.await_floor().await {
+                run(service).await;
+            }
+        });
     }
 
     /// Validates the stored root state against this process, and loads the peer addresses from it.

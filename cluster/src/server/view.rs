@@ -106,7 +106,9 @@ impl MetadataService {
         while self.pause(pause).await {
             pause = self.0.settings.keeper.period;
             let is_local = self.sees_root(&mut quiet);
-            shortage.check(&self, is_local).await;
+            if !self.levels().is_below_floor() {
+                shortage.check(&self, is_local).await;
+            }
             if is_local {
                 continue;
             }

@@ -8,7 +8,6 @@ use enfilade_crypto::tls::peer::Mode;
 use enfilade_host::transport::Transport;
 use enfilade_host::transport::policy::{Member, Policy, enclosure_name, gateway_name};
 use enfilade_meta::api::document::{DocumentEdit, Documents};
-use enfilade_meta::api::level::Level;
 use enfilade_meta::api::root::{RootRefusal, RootView};
 use enfilade_meta::env::{self, Env};
 use enfilade_meta::workers::Supervisor;
@@ -114,9 +113,6 @@ impl Follower {
         env::spawn_blocking(move || transport.apply(&applied, &keyring))
             .await
             .context("failed to apply the transport policy")??;
-        if Level::new(view.level) < Level::SECOND {
-            return Ok(());
-        }
         let edits = self.edits(policy, &documents, &view)?;
         if edits.is_empty() {
             return Ok(());

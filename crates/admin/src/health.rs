@@ -100,14 +100,14 @@ impl Admin {
                 let failed = ports::unreachable(view.topology.enclosures.values().collect()).await;
                 let mut status = status::unknown(&format!("{error:#}"), &processes);
                 status.findings.extend(failed.iter().map(ports::finding));
-                let awaited = self.awaited.lock().clone();
-                let awaited = awaited.filter(|_| self.ready.get().is_none());
-                let waits = |error| format!("this process is waiting to start: {error}");
-                status.add(codes::STARTING, awaited.map(waits));
                 status.unreachable_ports = failed;
                 status
             }
         };
+        let awaited = self.awaited.lock().clone();
+        let awaited = awaited.filter(|_| self.ready.get().is_none());
+        let waits = |error| format!("this process is waiting to start: {error}");
+        status.add(codes::STARTING, awaited.map(waits));
         if let Some(fault) = self.replica_fault.get().and_then(|fault| fault()) {
             status.findings.insert(0, codes::REPLICA_FAULT.found(fault));
         }

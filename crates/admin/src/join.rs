@@ -60,7 +60,6 @@ pub fn is_transient(error: &anyhow::Error) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use enfilade_meta::api::level::Level;
     use enfilade_meta::api::memory::MemoryMetadata;
     use enfilade_meta::api::root::BootstrapParams;
     use enfilade_meta::call::Call;
@@ -85,7 +84,7 @@ mod tests {
                 replicas: vec![EnclosureId::new(1)],
             };
             let env = Env::real();
-            let inner = MemoryMetadata::born_at(params, env.clone(), Level::THIRD);
+            let inner = MemoryMetadata::born(params, env.clone());
             let metadata = FaultyMetadata::around(inner, env.clone());
             let mut errors = vec![error; failures as usize];
             metadata.rewrite(move |call, answer| {

@@ -526,9 +526,6 @@ pub struct BucketUsage {
     pub parts: i64,
     /// The size of those parts.
     pub part_bytes: i64,
-    /// Whether the bucket can be surveyed, which needs feature level 2.
-    #[serde(default)]
-    pub can_survey: bool,
 }
 
 /// The cluster token, which is a secret.

@@ -60,6 +60,7 @@ impl Monitor {
         workers.spawn("devices", worker(on, hardware::local::follow));
         workers.spawn("predicted_drains", worker(on, predicted::run));
         workers.spawn("volume_merges", worker(on, merges::run));
+        workers.spawn("webhook_urls", worker(on, crate::workers::webhooks::run));
         workers.spawn("events", worker(on, events::follow));
         Self {
             env,

@@ -139,7 +139,7 @@ pub(crate) const BY_CHANCE: &[Item] = &[
     Item::TierLies,
 ];
 
-/// The drills of transfers, which run neither on small drives nor in an upgraded cluster.
+/// The drills of transfers, which do not run on small drives.
 pub(crate) const TRANSFERS: [Item; 4] = [
     Item::Archive,
     Item::Repack,
@@ -190,14 +190,14 @@ impl Plan {
                 items.extend(needs);
             }
         }
-        if items.contains(&Item::RaiseLevel) || items.contains(&Item::SmallDrives) {
+        if items.contains(&Item::SmallDrives) {
             items.retain(|item| !TRANSFERS.contains(item) && *item != Item::LiveImport);
         }
         // The drills share a tier, and that of a budget counts downloads without restores.
         if items.contains(&Item::Archive) {
             items.remove(&Item::Budget);
         }
-        if items.contains(&Item::RaiseLevel) || !items.contains(&Item::Users) {
+        if !items.contains(&Item::Users) {
             items.remove(&Item::KeyLimits);
         }
         // These need room for their copies.
@@ -209,15 +209,6 @@ impl Plan {
         }
         if !items.contains(&Item::Grow) {
             items.remove(&Item::GrowUnequally);
-        }
-        // Tiers and TLS are set up before the upgrade, at a level that lacks these.
-        if items.contains(&Item::RaiseLevel) {
-            items.remove(&Item::TierChecksums);
-            items.remove(&Item::Tls);
-        }
-        // Below level 4, one wrong clock can expire data.
-        if items.contains(&Item::RaiseLevel) {
-            items.remove(&Item::WrongClock);
         }
         let parity = 1 + u8::from(draw(seed, "parity") < 25);
         let data = 2 + u8::from(items.contains(&Item::WideProfile));

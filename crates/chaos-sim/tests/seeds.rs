@@ -38,7 +38,7 @@ macro_rules! seeds {
 seeds! {
     a_seed_passes_and_replays_with_the_same_trace: replay(841356),
     a_seed_with_a_failover_and_a_restore_passes: run(540965),
-    a_seed_with_small_drives_and_an_upgrade_passes: run(1809852),
+    a_seed_that_starts_below_the_floor_passes: run(620231),
     a_seed_with_a_second_loss_and_old_metadata_passes: run(271288),
     a_seed_with_a_disaster_and_a_rollback_passes: run(212429),
     a_seed_whose_drive_returns_with_a_volume_that_a_restore_lost_passes: run(40014),

@@ -171,7 +171,8 @@ async fn join_token(args: &JoinTokenArgs) -> Result<()> {
     };
     let issued: IssuedJoinToken = client.post("token/join", &request).await?;
     print(&args.admin, &issued, || {
-        if let Some(id) = issued.id.as_ref().filter(|_| stderr().is_terminal()) {
+        if stderr().is_terminal() {
+            let id = &issued.id;
             eprintln!("`enfilade cluster token revoke {id}` revokes this token");
         }
         format!("{}\n", issued.token)

@@ -476,22 +476,8 @@ impl Call {
         match self {
             Self::Propose { envelope, .. } => envelope.command.since(),
             Self::Root(envelope) => envelope.command.since(),
-            Self::Documents(_)
-            | Self::Upload { .. }
-            | Self::StoredParts { .. }
-            | Self::Owners { .. }
-            | Self::Work { .. }
-            | Self::Usages { .. }
-            | Self::Record { .. } => Level::SECOND,
-            Self::Pending(_) | Self::Demand(_) => Level::SECOND,
-            Self::Reads(_)
-            | Self::Retention
-            | Self::References { .. }
-            | Self::Loading
-            | Self::LoadedEntries
-            | Self::DeadVolumes { .. } => Level::THIRD,
-            Self::Clock | Self::AgreedTime => Level::FOURTH,
             Self::Lease(..) | Self::InForce => Level::FIFTH,
+            // Reads and reports change nothing, and an older replica refuses those that it lacks.
             _ => Level::FIRST,
         }
     }

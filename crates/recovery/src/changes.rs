@@ -8,7 +8,6 @@ use anyhow::{Context as _, Result};
 use enfilade_cluster::backup::{self, BasePolicy, ChainDrive, Recorder, Round};
 use enfilade_cluster::server::MetadataService;
 use enfilade_host::settings::backup::BackupConfig;
-use enfilade_meta::api::level::Level;
 use enfilade_meta::api::root::RootView;
 use enfilade_meta::env::{self, Env};
 use enfilade_meta::workers::Supervisor;
@@ -82,7 +81,6 @@ impl Workers {
     fn view_if_saving(&self) -> Option<Arc<RootView>> {
         let view = Arc::clone(&self.view.borrow());
         let records = self.config.interval.0.is_some()
-            && Level::new(view.level) >= Level::THIRD
             && !view.is_recovering()
             && (!self.is_shared || savers(&view).contains(&self.enclosure()));
         records.then_some(view)

@@ -15,7 +15,6 @@ use enfilade_meta::api::command::{KeyOp, WriteRequest};
 use enfilade_meta::api::content::blobs_of;
 use enfilade_meta::api::document::{DocumentEdit, DocumentKey, Documents};
 use enfilade_meta::api::extension::Amendment;
-use enfilade_meta::api::level::Level;
 use enfilade_meta::api::record::{ObjectRecord, VersionKind};
 use enfilade_meta::api::residency::CopyState;
 use enfilade_meta::api::restore::FIRST_LIFE;
@@ -110,9 +109,7 @@ impl Check {
 
 /// Whether records may name local data that a restore has left behind.
 pub fn is_in_doubt(documents: &Documents, view: &RootView) -> bool {
-    view.incarnation > FIRST_LIFE
-        && Level::new(view.level) >= Level::SECOND
-        && Check::load(documents, view).last != Some(Findings::default())
+    view.incarnation > FIRST_LIFE && Check::load(documents, view).last != Some(Findings::default())
 }
 
 /// The problem for the status and its detail, if the restore has left versions unreadable.

@@ -11,7 +11,6 @@ use std::time::Duration;
 use anyhow::Result;
 use enfilade_meta::api::MetadataClient;
 use enfilade_meta::api::journal::holders;
-use enfilade_meta::api::level::Level;
 use enfilade_meta::api::root::RootView;
 use enfilade_meta::backup::journal::Journal;
 use enfilade_meta::client::documents::DocumentCache;
@@ -84,10 +83,9 @@ impl Worker {
     fn duty(&self) -> Duty {
         let view = self.view();
         let (replays, holders) = (view.is_recovering(), holders(&view));
-        let records = Level::new(view.level) >= Level::THIRD;
         let mut engines = self.node.engines();
         engines.retain(|engine| {
-            engine.failure().is_none() && (replays || (records && holders.contains(&engine.id())))
+            engine.failure().is_none() && (replays || holders.contains(&engine.id()))
         });
         engines.sort_by_key(|engine| engine.id());
         Duty { replays, engines }

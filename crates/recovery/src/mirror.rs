@@ -47,14 +47,14 @@ pub fn tier(documents: &Documents) -> Option<String> {
     String::from_utf8(document.body.to_vec()).ok()
 }
 
-/// The edits that set [`tier`]. At level 4, a new tier is sealed from the start.
-pub fn set_tier(view: &RootView, documents: &Documents, name: Option<&str>) -> Vec<DocumentEdit> {
+/// The edits that set [`tier`]. A new tier is sealed from the start.
+pub fn set_tier(documents: &Documents, name: Option<&str>) -> Vec<DocumentEdit> {
     let key = DocumentKey::cluster(KIND, "");
     let Some(name) = name else {
         return vec![DocumentEdit::delete(key)];
     };
     let is_new = tier(documents).as_deref() != Some(name);
-    let sealed = sealing::from_now_on(view).filter(|_| is_new);
+    let sealed = is_new.then(sealing::from_now_on);
     [DocumentEdit::put(key, name.to_owned())]
         .into_iter()
         .chain(sealed)
@@ -151,18 +151,15 @@ impl Mirror {
             let (keyring, opened) = (services.keyring.clone(), remote.clone());
             let store = env::spawn_blocking(move || opened.open_tier(&keyring)).await??;
             let metadata = &services.metadata;
-            if let Some(progress) =
-                Progress::of(&**metadata, view, (&remote, &store), &remote.owner)
-            {
-                ensure!(
-                    !progress.is_behind().await?,
-                    "tier {name} belongs to {LATER_STATE}; see `enfilade tier claim`"
-                );
-            }
+            let progress = Progress::of(&**metadata, &remote, &store, &remote.owner);
+            ensure!(
+                !progress.is_behind().await?,
+                "tier {name} belongs to {LATER_STATE}; see `enfilade tier claim`"
+            );
             *self = Self::default();
             self.tier = Some((remote, store));
         }
-        self.key = sealing::key(services, view, &documents)?;
+        self.key = sealing::key(services, &documents)?;
         Ok(true)
     }
 

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use enfilade_cluster::backup::Revisions;
-use enfilade_meta::api::level::Level;
 use enfilade_meta::api::root::RootView;
 use enfilade_meta::env::Env;
 use enfilade_placement::EnclosureId;
@@ -92,8 +91,7 @@ pub fn groups(view: &RootView) -> impl Iterator<Item = &[EnclosureId]> {
 pub fn can_be_saved(view: &RootView) -> bool {
     let drives = view.topology.drives.values();
     let hosts = BTreeSet::from_iter(drives.map(|drive| drive.enclosure));
-    Level::new(view.level) >= Level::THIRD
-        && groups(view).flatten().all(|host| hosts.contains(host))
+    groups(view).flatten().all(|host| hosts.contains(host))
 }
 
 /// The factor by which full backups of this size are taken less often, because the saved changes

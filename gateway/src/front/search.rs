@@ -9,7 +9,6 @@ mod describe;
 mod token;
 mod viewer;
 
-use enfilade_meta::api::level::Level;
 use enfilade_placement::BucketId;
 use std::net::IpAddr;
 use std::time::Duration;
@@ -38,14 +37,6 @@ const PAGE_BYTES_MAX: usize = 2 << 20;
 
 /// The memory of a search: its page, a partition's page of 1 MiB, and as much found ahead.
 const SEARCH_BYTES: usize = PAGE_BYTES_MAX + (2 << 20);
-
-/// The refusal of an expression that an older partition could not parse.
-pub const NEEDS_LEVEL_3: &str = "size units, ILIKE and DATE() need cluster level 3: upgrade every \
-    process, then run `enfilade upgrade finish`";
-
-/// Like [`NEEDS_LEVEL_3`], for the next level.
-pub const NEEDS_LEVEL_4: &str = "size units without a B need cluster level 4: write a unit such as \
-    GiB, or upgrade every process and run `enfilade upgrade finish`";
 
 /// A request for one page of a search.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -191,7 +182,7 @@ async fn collect(
     let (clock, bucket) = (&backend.env.clock, viewer.bucket().id);
     let deadline = clock.now() + PAGE_TIME;
     let mut query = first_query(backend, request, bucket, limit)?;
-    let (filter, condition) = compile(backend, query.condition).await?;
+    let (filter, condition) = compile(query.condition).await?;
     query.condition = condition;
     let is_wanted = |key: &String| {
         key.starts_with(&request.prefix) && request.key.as_ref().is_none_or(|one| one == key)
@@ -271,16 +262,8 @@ fn check_limits(request: &SearchRequest) -> S3Result<u32> {
     }
 }
 
-async fn compile(backend: &Backend, typed: Condition) -> S3Result<(Filter, Condition)> {
+async fn compile(typed: Condition) -> S3Result<(Filter, Condition)> {
     let filter = env::spawn_blocking(move || Filter::of_typed(&typed)).await;
     let filter = filter.map_err(|error| errors::internal("the parser failed", error))?;
-    let compiled = filter.map_err(|error| errors::invalid_argument(error.to_string()));
-    let (filter, condition) = compiled?;
-    if filter.needs_level_3() && !backend.is_level_3() {
-        return Err(errors::invalid_argument(NEEDS_LEVEL_3));
-    }
-    if filter.needs_level_4() && Level::new(backend.view.root().level) < Level::FOURTH {
-        return Err(errors::invalid_argument(NEEDS_LEVEL_4));
-    }
-    Ok((filter, condition))
+    filter.map_err(|error| errors::invalid_argument(error.to_string()))
 }

@@ -1,14 +1,13 @@
 //! Delivers the entries of a partition's queue.
 //!
 //! Two loops run side by side: one delivers new entries, and one those that were [set
-//! aside](super::aside). Below level 3, a failure ends the task instead.
+//! aside](super::aside).
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use enfilade_meta::api::document::Documents;
-use enfilade_meta::api::level::Level;
 use enfilade_meta::api::query::PAGE_MAX;
 use enfilade_meta::api::work::{Item, OutboxEntry, Queue, TaskOp};
 use enfilade_meta::env;
@@ -82,7 +81,6 @@ impl TaskContext {
             queue,
             min_age,
             visit: &|entry| visit(entry).boxed(),
-            sets_aside: Level::new(self.store().view.root().level) >= Level::THIRD,
             began: self.store().env.clock.now(),
             blocked: Mutex::default(),
             is_retrying: AtomicBool::new(false),
@@ -98,7 +96,6 @@ struct Drain<'a> {
     queue: Queue,
     min_age: Duration,
     visit: &'a Visit<'a>,
-    sets_aside: bool,
     began: Duration,
     /// The hashed key and the sequence number of each entry that later ones must not overtake.
     blocked: Mutex<BTreeSet<(u64, u64)>>,
@@ -190,7 +187,7 @@ impl Drain<'_> {
             return Ok(());
         }
         let mut holders = Vec::new();
-        if self.sets_aside && own.queue(queue).is_some_and(|it| it.after.is_some()) {
+        if own.queue(queue).is_some_and(|it| it.after.is_some()) {
             holders = work.status().await?;
             holders.retain(|other| other.start < own.start);
         }
@@ -469,7 +466,7 @@ impl Drain<'_> {
         };
         if let Left::Failed(cause) | Left::Waiting(cause) = &left {
             let is_failure = matches!(left, Left::Failed(_));
-            if !self.sets_aside || (is_failure && self.is_down(round).await) {
+            if is_failure && self.is_down(round).await {
                 return Err(JobError::Retry(format!("{}: {cause}", object())));
             }
             if is_failure && round.lock().failure.is_none() {

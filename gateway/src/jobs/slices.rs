@@ -3,7 +3,6 @@
 //! A slice is a task row of its own, with a cursor and an end. The job's own row moves its cursor
 //! past the slices only after all exist, so an interrupted division repeats work but misses none.
 
-use enfilade_meta::api::level::Level;
 use enfilade_meta::api::work::{JobId, ScanCursor, Task, TaskOp, WorkStatus};
 
 use super::state::TaskState;
@@ -101,8 +100,7 @@ impl TaskContext {
 
     /// Returns the state of the rows, if the task may divide the rest of its scan.
     pub(super) async fn may_divide(&self) -> Result<Option<WorkStatus>, JobError> {
-        let level = Level::new(self.store().view.root().level);
-        if self.is_slice() || !self.job.record.spec.divides() || level < Level::THIRD {
+        if self.is_slice() || !self.job.record.spec.divides() {
             return Ok(None);
         }
         let work = self.store().metadata.work();

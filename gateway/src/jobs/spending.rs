@@ -8,7 +8,6 @@
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use enfilade_meta::api::level::Level;
 use enfilade_meta::api::residency::RemoteId;
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -52,9 +51,7 @@ pub(crate) struct Hold<'a> {
 impl Hold<'_> {
     /// Records that the step was done.
     pub(crate) fn finish(self) {
-        if self.task.records_costs() {
-            self.task.position.lock().state.estimate.add(&self.estimate);
-        }
+        self.task.position.lock().state.estimate.add(&self.estimate);
     }
 }
 
@@ -68,10 +65,6 @@ impl Drop for Hold<'_> {
 }
 
 impl TaskContext {
-    fn records_costs(&self) -> bool {
-        Level::new(self.store().view.root().level) >= Level::FOURTH
-    }
-
     /// Moves the counted traffic into the task's state.
     pub(super) fn book_traffic(&self) {
         for (remote, [writes, reads, restores, up, down]) in self.spending.tally.take() {
@@ -91,10 +84,8 @@ impl TaskContext {
 
     /// Adds a charge that the task has caused.
     pub(crate) fn book(&self, tier: RemoteId, charge: Charge) {
-        if self.records_costs() {
-            let spent = self.price(tier, |_| charge);
-            self.position.lock().state.spent.add(&spent);
-        }
+        let spent = self.price(tier, |_| charge);
+        self.position.lock().state.spent.add(&spent);
     }
 
     /// Takes `milli` thousandths of something that versions share, such as a pack. Returns whether

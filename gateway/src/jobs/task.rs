@@ -9,7 +9,6 @@ use bytes::Bytes;
 use enfilade_meta::api::class::ClassCatalog;
 use enfilade_meta::api::command::{KeyOp, Outcome, Refusal};
 use enfilade_meta::api::key::{ObjectKey, RowPrefix};
-use enfilade_meta::api::level::Level;
 use enfilade_meta::api::root::{Bucket, RootCommand, RootRefusal};
 use enfilade_meta::api::work::{JobId, Queue, ScanCursor, TaskOp};
 use enfilade_placement::{BucketId, PartitionId, RequestId};
@@ -28,15 +27,10 @@ use crate::jobs::extractor::Extractor;
 use crate::store::remotes::Remote;
 use crate::store::targets::Targets;
 use crate::store::tier::shared::SharedReads;
-use crate::store::tier::takes_packs;
 use crate::store::{Change, Fence, Store, StoreError, Write};
 
 /// The duration of a lease, in partition time.
 pub(super) const LEASE: Duration = Duration::from_secs(10);
-
-/// The largest difference between the clocks of a gateway and a partition's leader at which
-/// versions still expire.
-const SKEW_MAX: Duration = Duration::from_secs(60);
 
 tokio::task_local! {
     /// The skips and failures of the visit that is running; see [`hold_counts`].
@@ -127,7 +121,7 @@ impl TaskContext {
                 | JobSpec::Audit { deep: true, .. }
                 | JobSpec::Queue(Queue::Manifests(_))
         );
-        (spec.writes_to_tiers() || shares_requests) && tiers.any(|tier| takes_packs(store, &tier))
+        (spec.writes_to_tiers() || shares_requests) && tiers.any(|tier| tier.is_cloud())
     }
 
     /// The storage classes and pools.
@@ -175,28 +169,9 @@ impl TaskContext {
         self.store().env.clock.wall_ms()
     }
 
-    /// The Unix time by which data may be erased (PROTOCOLS 3). Below level 4, it is one that has
-    /// passed for both this gateway and the partition's leader.
-    ///
-    /// # Errors
-    /// `Retry` when those two disagree, because one of them would expire data early.
+    /// The Unix time by which data may be erased (PROTOCOLS 3).
     pub(crate) async fn agreed_ms(&self) -> Result<u64, JobError> {
-        if let Some(agreed_ms) = self.store().metadata.agreed_ms().await? {
-            return Ok(agreed_ms);
-        }
-        let work = self.store().metadata.work();
-        let theirs = work.partition_status(self.partition).await?.wall_ms;
-        let ours = self.now_ms();
-        match Duration::from_millis(ours.abs_diff(theirs)) {
-            skew if skew <= SKEW_MAX => Ok(ours.min(theirs)),
-            skew => Err(JobError::Retry(format!(
-                "the clocks of {} and of the leader of partition {} differ by {} s; synchronise \
-                 them",
-                self.shared.holder,
-                self.partition,
-                skew.as_secs()
-            ))),
-        }
+        Ok(self.store().metadata.agreed_ms().await?)
     }
 
     /// Waits until no process can commit a write that it prepared under the bucket's earlier
@@ -209,9 +184,8 @@ impl TaskContext {
         store.view.refresh().await?;
         let known = store.view.bucket(bucket);
         store.env.clock.sleep(store.view.lease()).await;
-        // A command may stay in flight for minutes. Below level 3, nothing can fence it.
-        let can_fence = Level::new(store.view.root().level) >= Level::THIRD;
-        let Some(revision) = known.filter(|_| can_fence).map(|known| known.revision) else {
+        // A command may stay in flight for minutes, so it is fenced.
+        let Some(revision) = known.map(|known| known.revision) else {
             return Ok(());
         };
         let renew = RootCommand::RenewBucket { bucket, revision };

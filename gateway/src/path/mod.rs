@@ -271,7 +271,7 @@ impl DataPath {
     }
 
     /// Has the nodes evaluate `query` on the byte range `range`, which must be within the object.
-    /// Returns `None` below cluster level 2, and if the query is too large to send to nodes.
+    /// Returns `None` if the query is too large to send to nodes.
     pub(crate) fn filter(
         &self,
         at: ObjectKey,

@@ -15,7 +15,6 @@ use enfilade_meta::api::MetadataClient;
 use enfilade_meta::api::class::ClassCatalog;
 use enfilade_meta::api::document::Documents;
 use enfilade_meta::api::error::MetadataError;
-use enfilade_meta::api::level::Level;
 use enfilade_meta::api::root::{Bucket, RootView};
 use enfilade_meta::api::watch::LeaseHolder;
 use enfilade_meta::client::documents::DocumentCache;
@@ -228,7 +227,7 @@ impl Shared {
         // Every document change raises the revision. Documents are published first, so that no
         // request sees a bucket without its policy, or a confirmed view with a revoked key.
         let changed = order(&heard) > order(&self.root.borrow());
-        if changed && Level::new(heard.level) >= Level::SECOND {
+        if changed {
             self.documents.refresh().await?;
         }
         let mut current = false;

@@ -23,7 +23,7 @@ use subtle::ConstantTimeEq;
 /// The longest session token. Its header must fit in the 8 KiB that proxies allow for a line.
 const TOKEN_LEN_MAX: usize = 8000;
 
-/// The longest token of level 2. From level 3, the session of a longer one is compressed.
+/// The session of a longer token is compressed.
 const PLAIN_LEN_MAX: usize = 6 << 10;
 
 /// The longest session after decompression.
@@ -224,18 +224,14 @@ impl Identities {
     }
 
     /// Encrypts a session into its token, unless it is too large.
-    pub(crate) fn seal(
-        &self,
-        session: &Session,
-        packs: bool,
-    ) -> Result<Option<String>, CryptoError> {
+    pub(crate) fn seal(&self, session: &Session) -> Result<Option<String>, CryptoError> {
         let json = serde_json::to_vec(session).expect("a session has only strings and numbers");
         let seal = |bytes: &[u8], max| {
             let token = URL_SAFE_NO_PAD.encode(self.keyring.seal(SESSION_CONTEXT, bytes)?);
             Ok((token.len() <= max).then_some(token))
         };
         match seal(&json, PLAIN_LEN_MAX)? {
-            None if packs && json.len() <= SESSION_LEN_MAX => {
+            None if json.len() <= SESSION_LEN_MAX => {
                 let packed = zstd::bulk::compress(&json, 9);
                 packed.map_or(Ok(None), |packed| seal(&packed, TOKEN_LEN_MAX))
             }
@@ -426,11 +422,11 @@ mod tests {
             role: None,
             policy: None,
         };
-        identities.seal(&session, false).unwrap().unwrap()
+        identities.seal(&session).unwrap().unwrap()
     }
 
     #[test]
-    fn a_session_with_200_groups_fits_from_level_3() {
+    fn a_session_with_200_groups_fits() {
         let (identities, env) = (
             Identities::new("a", "b", Keyring::ephemeral()),
             Env::seeded(1),
@@ -445,8 +441,7 @@ mod tests {
             provider_id: String::new(),
             claims: [("groups".to_owned(), (0..200).map(group).collect())].into(),
         });
-        assert_eq!(identities.seal(&session, false), Ok(None));
-        let token = identities.seal(&session, true).unwrap().unwrap();
+        let token = identities.seal(&session).unwrap().unwrap();
         assert_eq!(identities.open(&documents, &token), Ok(session));
     }
 

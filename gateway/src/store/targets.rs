@@ -9,7 +9,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use enfilade_meta::api::document::{DocumentEdit, DocumentKey, SPACE_WANTED};
-use enfilade_meta::api::level::Level;
 use enfilade_meta::api::record::{Blob, Place};
 use enfilade_meta::api::root::{RootCommand, RootView};
 use enfilade_placement::choose::{FILL_LIMIT_PERCENT, is_below_fill_limit};
@@ -104,7 +103,7 @@ impl Targets {
     async fn want_space(&self, store: &Store) {
         let (mut wanted, now) = (self.wanted.lock().await, store.env.clock.now());
         let is_recent = wanted.is_some_and(|last| now < last + WANTED_INTERVAL);
-        if is_recent || Level::new(store.view.root().level) < Level::FOURTH {
+        if is_recent {
             return;
         }
         *wanted = Some(now);

@@ -1,10 +1,8 @@
 //! Accounts: their buckets, and owner IDs across upgrades and renames.
 
 use enfilade_iam::ROOT_ACCOUNT;
-use enfilade_meta::api::level::Level;
 use enfilade_meta::api::root::RootCommand;
 
-use crate::policies::{put_policy, statement};
 use crate::support::client::{ACCESS_KEY, call};
 use crate::support::cluster::{Cluster, account_id};
 
@@ -77,8 +75,8 @@ async fn a_bucket_is_created_with_all_its_options_or_not_at_all() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_bucket_of_a_renamed_root_user_keeps_its_owner_through_the_upgrade() {
-    let cluster = Cluster::at_level_1().await;
+async fn a_bucket_of_a_renamed_root_user_from_level_1_keeps_its_owner() {
+    let cluster = Cluster::start().await;
     let command = RootCommand::CreateBucket {
         name: "bucket".to_owned(),
         owner: "former-name".to_owned(),
@@ -87,43 +85,9 @@ async fn a_bucket_of_a_renamed_root_user_keeps_its_owner_through_the_upgrade() {
     cluster.apply(command).await;
     let root = cluster.client();
     let head = |owner| call("HEAD", "/bucket").header("x-amz-expected-bucket-owner", owner);
-    for listed in [ACCESS_KEY, ROOT_ACCOUNT] {
-        assert_eq!(root.get("/").await.elements("ID"), [listed]);
-        for owner in [listed, ACCESS_KEY, "former-name"] {
-            root.send(head(owner)).await.expect(200);
-        }
-        root.send(head("somebody")).await.expect(403);
-        if listed == ACCESS_KEY {
-            cluster
-                .apply(RootCommand::RaiseLevel { to: Level::SECOND })
-                .await;
-        }
+    assert_eq!(root.get("/").await.elements("ID"), [ROOT_ACCOUNT]);
+    for owner in [ROOT_ACCOUNT, ACCESS_KEY, "former-name"] {
+        root.send(head(owner)).await.expect(200);
     }
-}
-
-#[tokio::test(start_paused = true)]
-async fn level_1_serves_what_it_did_and_names_the_upgrade_for_the_rest() {
-    let cluster = Cluster::at_level_1().await;
-    let root = cluster.client();
-    let create = call("PUT", "/bucket").header("x-amz-object-ownership", "BucketOwnerEnforced");
-    root.send(create.header("x-amz-acl", "private"))
-        .await
-        .expect(200);
-    let put = |acl| call("PUT", "/bucket/key").header("x-amz-acl", acl);
-    root.send(put("bucket-owner-full-control"))
-        .await
-        .expect(200);
-    assert_eq!(root.get("/bucket").await.elements("ID"), [ACCESS_KEY]);
-    for request in [
-        put("public-read"),
-        put("public-read").query("acl", ""),
-        put_policy(&[statement("Allow", "s3:GetObject")]),
-        call("PUT", "/other").header("x-amz-acl", "public-read"),
-        call("PUT", "/other").header("x-amz-bucket-object-lock-enabled", "true"),
-    ] {
-        let answer = root.send(request).await.refused(501, "NotImplemented");
-        assert!(answer.text().contains("enfilade upgrade finish"));
-    }
-    root.delete("/bucket/key").await.expect(204);
-    root.delete("/bucket").await.expect(204);
+    root.send(head("somebody")).await.expect(403);
 }

@@ -47,27 +47,6 @@ async fn a_malformed_configuration_is_named_and_changes_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_level_1_cluster_names_the_upgrade_command() {
-    let cluster = Cluster::at_level_1().await;
-    let client = cluster.bucket("bucket").await;
-    client.put("/bucket/key", "data").await.expect(200);
-    let key = |method| call(method, "/bucket/key");
-    client
-        .send(key("GET").query("tagging", ""))
-        .await
-        .expect(200);
-    let requests = KINDS.map(|(kind, xml, ..)| on("PUT", kind).body(xml));
-    for request in requests.into_iter().chain([
-        key("PUT").query("tagging", "").body(TAGS),
-        key("PUT").header("x-amz-tagging", "a=b"),
-        key("PUT").header("x-amz-object-lock-legal-hold", "ON"),
-    ]) {
-        let error = client.send(request).await.refused(501, "NotImplemented");
-        assert!(error.text().contains("enfilade upgrade finish"));
-    }
-}
-
-#[tokio::test(start_paused = true)]
 async fn changing_tags_keeps_the_object() {
     let cluster = Cluster::start().await;
     let client = cluster.bucket("bucket").await;

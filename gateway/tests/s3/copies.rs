@@ -108,30 +108,20 @@ async fn a_copy_onto_itself_with_another_key_or_checksum_rewrites_the_data() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_copy_onto_itself_rewrites_the_data_at_level_1_and_with_versioning() {
-    for versioned in [false, true] {
-        let cluster = match versioned {
-            true => Cluster::start().await,
-            false => Cluster::at_level_1().await,
-        };
-        let client = cluster.bucket("bucket").await;
-        client.put(PATH, "data").await.expect(200);
-        if versioned {
-            let xml = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
-            let enable = call("PUT", "/bucket").query("versioning", "").body(xml);
-            client.send(enable).await.expect(200);
-        }
-        client.send(chmod(Mode::Plain)).await.expect(200);
-        assert_eq!(written_bytes(&cluster), 8);
-        assert_eq!(client.get(PATH).await.header("x-amz-meta-mode"), "600");
-        let old = client
-            .send(call("GET", PATH).query("versionId", "null"))
-            .await;
-        assert_eq!(
-            old.expect(200).header("x-amz-meta-mode").is_empty(),
-            versioned
-        );
-    }
+async fn a_copy_onto_itself_rewrites_the_data_with_versioning() {
+    let cluster = Cluster::start().await;
+    let client = cluster.bucket("bucket").await;
+    client.put(PATH, "data").await.expect(200);
+    let xml = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
+    let enable = call("PUT", "/bucket").query("versioning", "").body(xml);
+    client.send(enable).await.expect(200);
+    client.send(chmod(Mode::Plain)).await.expect(200);
+    assert_eq!(written_bytes(&cluster), 8);
+    assert_eq!(client.get(PATH).await.header("x-amz-meta-mode"), "600");
+    let old = client
+        .send(call("GET", PATH).query("versionId", "null"))
+        .await;
+    assert_eq!(old.expect(200).header("x-amz-meta-mode"), "");
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,6 +1,5 @@
 //! Identity and bucket policies, their condition keys, and anonymous access.
 
-use enfilade_meta::api::level::Level;
 use enfilade_meta::call::Call as MetadataCall;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
@@ -426,16 +425,6 @@ async fn a_policy_from_minio_tests_each_part_by_its_own_headers() {
             }
         }
     }
-}
-
-#[tokio::test(start_paused = true)]
-async fn the_key_for_the_headers_of_an_upload_needs_level_4() {
-    let cluster = Cluster::at(Level::THIRD, |_| {}).await;
-    let root = cluster.bucket("bucket").await;
-    let test = json!({"Bool": {"s3:HeadersFromUpload": "true"}});
-    let policy = put_policy(&[when(statement("Deny", "s3:PutObject"), test)]);
-    let message = root.send(policy).await.expect(400).element("Message");
-    assert!(message.unwrap().contains("needs cluster level 4"));
 }
 
 #[tokio::test(start_paused = true)]

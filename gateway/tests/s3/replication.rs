@@ -180,13 +180,7 @@ async fn the_configuration_names_a_registered_remote_and_needs_a_grant() {
     let put = call("PUT", "/own")
         .query("replication", "")
         .body(rules("PEER", ""));
-    tenant.send(put.clone()).await.refused(403, "AccessDenied");
-    let old = Cluster::at_level_1().await;
-    old.bucket("own")
-        .await
-        .send(put)
-        .await
-        .refused(501, "NotImplemented");
+    tenant.send(put).await.refused(403, "AccessDenied");
 }
 
 #[tokio::test(start_paused = true)]

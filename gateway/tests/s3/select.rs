@@ -166,15 +166,20 @@ async fn a_tiered_object_is_queried_without_a_recall() {
     assert!(!fixture.record("key").await.is_local());
 }
 
+/// An expression that is too long to be sent to nodes, so that the gateway evaluates it.
+fn unpushed(expression: &str) -> String {
+    format!("{expression}{}", " ".repeat(64 << 10))
+}
+
 #[tokio::test(start_paused = true)]
-async fn nodes_filter_only_at_level_2_and_the_metrics_show_it() {
+async fn the_metrics_show_whether_nodes_have_filtered() {
     let (table, expected) = (table(200_000), sevens(0..200_000));
-    for (cluster, is_pushed) in [
-        (Cluster::at_level_1().await, false),
-        (Cluster::start().await, true),
-    ] {
-        let (cluster, client) = with_table(cluster, table.clone()).await;
-        assert_eq!(Events::rows(client.send(query(SEVENS, "")).await), expected);
+    for (expression, is_pushed) in [(unpushed(SEVENS), false), (SEVENS.to_owned(), true)] {
+        let (cluster, client) = with_table(Cluster::start().await, table.clone()).await;
+        assert_eq!(
+            Events::rows(client.send(query(&expression, "")).await),
+            expected
+        );
         let paths = |name| ["pushdown", "assembled"].map(|path| metric(&cluster, name, path));
         let total = |name| paths(name).iter().sum::<u64>() as usize;
         assert_eq!(total("scanned_bytes_total"), table.len());
@@ -225,8 +230,7 @@ async fn pushdown_gives_the_events_of_the_assembled_path_also_with_two_enclosure
     for (seed, awkward) in [(1, 0), (2, 5), (3, 50), (4, 500)] {
         let mut random = SplitMix64::new(seed);
         let table = seeded_table(&mut random, awkward);
-        // Nodes filter only at level 2.
-        let (_cluster, assembled) = with_table(Cluster::at_level_1().await, table.clone()).await;
+        let (other, assembled) = with_table(Cluster::start().await, table.clone()).await;
         let (cluster, pushed) = with_table(Cluster::start().await, table).await;
         let mut enclosures: Vec<u32> = (1..=6).collect();
         random.shuffle(&mut enclosures);
@@ -242,7 +246,7 @@ async fn pushdown_gives_the_events_of_the_assembled_path_also_with_two_enclosure
                     "CastFailed",
                 ),
             ] {
-                let expected = Events::of(assembled.send(query(expression, "")).await);
+                let expected = Events::of(assembled.send(query(&unpushed(expression), "")).await);
                 let found = Events::of(pushed.send(query(expression, "")).await);
                 let case = format!("seed {seed}, {down:?} down: {expression}");
                 assert_eq!(
@@ -254,6 +258,7 @@ async fn pushdown_gives_the_events_of_the_assembled_path_also_with_two_enclosure
             }
         }
         assert!(metric(&cluster, "scanned_bytes_total", "pushdown") > 0);
+        assert_eq!(metric(&other, "scanned_bytes_total", "pushdown"), 0);
     }
 }
 

@@ -247,20 +247,3 @@ async fn every_signed_action_needs_a_signature_over_its_body() {
         answer.refused(403, "SignatureDoesNotMatch");
     }
 }
-
-#[tokio::test(start_paused = true)]
-async fn a_cluster_at_level_1_names_the_upgrade() {
-    let cluster = Cluster::at_level_1().await;
-    let root = cluster.client();
-    for answer in [
-        assume(&root, &[]).await,
-        act(&root, "GetSessionToken", &[]).await,
-    ] {
-        assert!(
-            answer
-                .expect(501)
-                .text()
-                .contains("enfilade upgrade finish")
-        );
-    }
-}

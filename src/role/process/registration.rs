@@ -2,7 +2,6 @@
 
 use anyhow::Result;
 use enfilade_admin::join::{is_transient, join};
-use enfilade_meta::api::level::Level;
 use enfilade_placement::EnclosureId;
 
 use super::claim::{self, Claim, Decision};
@@ -17,7 +16,6 @@ impl Process {
             // `chain order` may have moved the enclosure since it first joined.
             let view = self.await_cluster().await?;
             let known = number.and_then(|id| view.topology.enclosures.get(&id));
-            let known = known.filter(|_| Level::new(view.level) >= Level::THIRD);
             let chain = known.map_or(self.config.chain, |known| known.chain);
             let metadata = self.metadata.as_ref();
             match join(metadata, &self.env, number, chain, self.addresses()?).await {

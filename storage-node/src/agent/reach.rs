@@ -10,7 +10,6 @@ use std::sync::Arc;
 
 use enfilade_meta::api::roles::{Role, RoleReport};
 use enfilade_placement::{Enclosure, EnclosureId, Topology};
-use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use super::Context;
@@ -54,13 +53,8 @@ impl Neighbours {
     }
 }
 
-/// Probes the neighbours once per heartbeat interval, until the agent stops. Publishes in
-/// `released` which of them run the first release, and so send no probes.
-pub(super) async fn probe(
-    context: Arc<Context>,
-    transport: Transport,
-    released: watch::Sender<BTreeSet<EnclosureId>>,
-) {
+/// Probes the neighbours once per heartbeat interval, until the agent stops.
+pub(super) async fn probe(context: Arc<Context>, transport: Transport) {
     let interval = context.node.host().settings.heartbeat;
     let from = context.node.identity().enclosure;
     let (mut in_flight, mut ring) = (JoinSet::new(), Neighbours::default());
@@ -68,24 +62,14 @@ pub(super) async fn probe(
         while in_flight.try_join_next().is_some() {}
         for (to, address) in ring.current(&context) {
             let (node, to) = (transport.node(address), *to);
-            let released = released.clone();
-            in_flight.spawn(async move {
-                if let Ok(understood) = node.probe(PortProbe { from, to }).await {
-                    released.send_if_modified(|released| match understood {
-                        true => released.remove(&to),
-                        false => released.insert(to),
-                    });
-                }
-            });
+            // A probe that fails is noticed by the node that it misses.
+            in_flight.spawn(async move { drop(node.probe(PortProbe { from, to }).await) });
         }
     }
 }
 
 /// Evaluates the probes that arrive, until the agent stops.
-pub(super) async fn listen(
-    context: Arc<Context>,
-    released: watch::Receiver<BTreeSet<EnclosureId>>,
-) {
+pub(super) async fn listen(context: Arc<Context>) {
     let interval = context.node.host().settings.heartbeat;
     let mut ring = Neighbours::default();
     let (mut previous, mut failed_rounds) = (BTreeSet::new(), 0u32);
@@ -97,7 +81,7 @@ pub(super) async fn listen(
         let unheard = ring.current(&context).iter();
         let unheard: BTreeSet<EnclosureId> = unheard
             .map(|(id, _)| *id)
-            .filter(|id| !heard.contains(id) && !released.borrow().contains(id))
+            .filter(|id| !heard.contains(id))
             .collect();
         let blocked = match outvotes(&unheard, &heard) {
             true => tokio::select! {

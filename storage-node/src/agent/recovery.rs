@@ -7,7 +7,6 @@ use std::sync::Arc;
 use enfilade_meta::api::error::MetadataError;
 use enfilade_meta::api::journal;
 use enfilade_meta::api::key::ObjectKey;
-use enfilade_meta::api::level::Level;
 use enfilade_meta::api::restore::{FIRST_LIFE, FoundShard, ShardReport};
 use enfilade_meta::api::root::{RootCommand, RootRefusal};
 use enfilade_meta::backup::journal::Journal;
@@ -45,9 +44,6 @@ impl Context {
     /// unreferenced may have been released by one of them.
     pub(super) async fn moves_recorded(&self, of: Option<&ObjectKey>) -> Result<(), MetadataError> {
         let view = self.view();
-        if Level::new(view.level) < Level::THIRD {
-            return Ok(());
-        }
         let partition = of.and_then(|at| view.partition_of(at.row_prefix().as_bytes()));
         let (partition, clock) = (partition.map(|one| one.id), &*self.node.host().env.clock);
         journal::await_recorded(self.metadata.work(), clock, partition).await

@@ -5,7 +5,6 @@
 //! again: its local state is lost, so anything it holds in the [`Context`] must be released by a
 //! guard or picked up by the next run.
 
-use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
 
 use enfilade_meta::workers::Supervisor;
@@ -58,13 +57,10 @@ impl WorkerGroup {
 
     /// Starts the workers that send and evaluate data port probes.
     pub(super) fn spawn_port_monitor(&self, transport: Transport) {
-        let (sender, released) = watch::channel(BTreeSet::new());
         self.spawn("port_probe", move |context| {
-            reach::probe(context, transport.clone(), sender.clone())
+            reach::probe(context, transport.clone())
         });
-        self.spawn("port_monitor", move |context| {
-            reach::listen(context, released.clone())
-        });
+        self.spawn("port_monitor", reach::listen);
     }
 
     /// Stops the whole agent and waits for the workers of this group to return.

@@ -16,7 +16,6 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use enfilade_crypto::tls::connector::{PeerConnection, PeerConnector};
 use enfilade_crypto::tls::peer::{PeerTls, Protocol};
-use enfilade_meta::api::level::Level;
 use enfilade_meta::api::root::RootView;
 use enfilade_meta::descriptors;
 use enfilade_placement::EnclosureId;
@@ -131,7 +130,6 @@ impl Transport {
             in_flight: Semaphore::new(descriptors::peer_limit()),
             idle: Arc::default(),
             shared: Mutex::default(),
-            level: Level::FIRST,
         }
     }
 }
@@ -144,8 +142,6 @@ pub struct RemoteNode {
     in_flight: Semaphore,
     idle: Arc<IdleList<Box<Link>>>,
     shared: Mutex<Vec<SharedLink>>,
-    /// The cluster level, which decides what requests may contain (PROTOCOLS 10).
-    level: Level,
 }
 
 /// A connection to a node.
@@ -184,12 +180,13 @@ struct Reply {
 }
 
 impl RemoteNode {
-    /// Sends a probe to the node's data port. Returns whether its release supports probes.
-    pub(crate) async fn probe(&self, probe: PortProbe) -> Result<bool, ShardError> {
+    /// Sends a probe to the node's data port.
+    pub(crate) async fn probe(&self, probe: PortProbe) -> Result<(), ShardError> {
         let body = [head(&probe)];
         let request = Request::new(PROBE, &body);
-        let reply = self.within(PROBE_TIMEOUT, self.post(&request)).await?;
-        Ok(reply.status != StatusCode::NOT_FOUND)
+        self.within(PROBE_TIMEOUT, self.post(&request))
+            .await
+            .map(drop)
     }
 
     fn unreachable(&self, what: &dyn std::fmt::Display) -> ShardError {
@@ -305,7 +302,7 @@ impl RemoteNode {
 
     /// Makes a call, and returns the response unless it is an error.
     async fn send(&self, request: &Request<'_>) -> Result<Body, ShardError> {
-        let shared = match request.is_small && self.level >= Level::THIRD {
+        let shared = match request.is_small {
             true => self.post_shared(request).await,
             false => None,
         };
@@ -374,7 +371,7 @@ impl RemoteNode {
 
     async fn read_verified(&self, request: ReadRequest) -> Result<Vec<FragmentRead>, ShardError> {
         let verifier = match request.cause {
-            Cause::Get if self.level >= Level::SECOND => Verifier::Receiver,
+            Cause::Get => Verifier::Receiver,
             _ => Verifier::Node,
         };
         let mut arrived = self.read_once(&request, verifier).await?;
@@ -517,18 +514,12 @@ impl Nodes for RemoteNodes {
         if let Some((_, own)) = self.own.as_ref().filter(|(id, _)| *id == enclosure) {
             return Some(Arc::clone(own));
         }
-        let level = Level::new(view.level);
-        let current = |client: &RemoteNode| client.address == *address && client.level == level;
+        let current = |client: &RemoteNode| client.address == *address;
         let known = self.clients.read().get(&enclosure).cloned();
         if let Some(client) = known.filter(|client| current(client)) {
             return Some(client);
         }
-        let create = || {
-            Arc::new(RemoteNode {
-                level,
-                ..self.transport.node(address)
-            })
-        };
+        let create = || Arc::new(self.transport.node(address));
         let mut clients = self.clients.write();
         let client = clients.entry(enclosure).or_insert_with(create);
         if !current(client) {

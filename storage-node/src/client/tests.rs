@@ -54,17 +54,13 @@ impl Served {
     }
 }
 
-/// The client that a process in a cluster at `level` uses for the node at `address`.
-fn client_at_level(address: std::net::SocketAddr, level: u32) -> Arc<dyn ShardClient> {
+/// The client that a process uses for the node at `address`.
+fn client_of(address: std::net::SocketAddr) -> Arc<dyn ShardClient> {
     let transport = Transport::new(CREDENTIAL, &connections::patient()).unwrap();
-    client_with(transport, address, level)
+    client_with(transport, address)
 }
 
-fn client_with(
-    transport: Transport,
-    address: std::net::SocketAddr,
-    level: u32,
-) -> Arc<dyn ShardClient> {
+fn client_with(transport: Transport, address: std::net::SocketAddr) -> Arc<dyn ShardClient> {
     pace();
     let (id, nodes) = (
         EnclosureId::new(1),
@@ -75,13 +71,8 @@ fn client_with(
         ..RootView::default()
     };
     view.topology.enclosures.get_mut(&id).unwrap().shard_address = address.to_string();
-    view.level = 1;
-    let (sender, receiver) = watch::channel(Arc::new(view.clone()));
-    let nodes = RemoteNodes::new(transport, receiver);
-    // The level rises after the client was first used.
-    nodes.node(id).unwrap();
-    sender.send(Arc::new(RootView { level, ..view })).unwrap();
-    nodes.node(id).unwrap()
+    let (_, receiver) = watch::channel(Arc::new(view));
+    RemoteNodes::new(transport, receiver).node(id).unwrap()
 }
 
 /// PROTOCOLS 18 and 22. Only a real drive has the read path that leaves blocks to the receiver.
@@ -108,10 +99,7 @@ async fn rot_that_only_the_receiver_checks_is_never_returned_and_the_node_record
     let node = served.node().service();
     let engine = Engine::open(node.host(), drive, at.drive, None).unwrap();
     node.serve(Arc::clone(&engine), at.generation);
-    let (client, bytes) = (
-        client_at_level(served.server.address(), 2),
-        sample(0..3, 65536),
-    );
+    let (client, bytes) = (client_of(served.server.address()), sample(0..3, 65536));
     client.append(append_of(at, blob, 0, &bytes)).await.unwrap();
     let range = |stripe| FragmentRange {
         stripe,

@@ -11,7 +11,7 @@
 
 use enfilade_digest::crc::{CrcAlgorithm, checksum};
 use enfilade_meta::api::encoding;
-use enfilade_meta::api::level::{Format, Level, version};
+use enfilade_meta::api::level::{Format, version};
 use enfilade_placement::{ClusterId, DriveId, Generation, Incarnation, RequestId};
 use serde::{Deserialize, Serialize};
 
@@ -19,7 +19,7 @@ use super::{Drive, DriveError, Open, read_up_to, replace};
 
 const NAMES: [&str; 2] = ["superblock", "superblock.copy"];
 const MAGIC: &[u8; 8] = b"ENFSUPER";
-const VERSION: u32 = version(Format::Superblock, Level::FIRST) as u32;
+const VERSION: u32 = version(Format::Superblock) as u32;
 const LEN_MAX: usize = 4096;
 
 /// The identity of a drive.

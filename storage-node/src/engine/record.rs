@@ -29,7 +29,7 @@ mod lookup;
 
 use enfilade_digest::crc::{CrcAlgorithm, Digest};
 use enfilade_meta::api::encoding;
-use enfilade_meta::api::level::{Format, Level, version};
+use enfilade_meta::api::level::{Format, version};
 use enfilade_placement::{BlobId, Epoch, VolumeId};
 
 use crate::api::Owner;
@@ -54,7 +54,7 @@ const PADDING_AT: usize = 92;
 /// Upper bound on a header's length, far above what valid fragments, marks and owners need.
 pub(crate) const HEADER_LEN_MAX: usize = 1024 * 1024;
 
-const VERSION: u16 = version(Format::Record, Level::FIRST) as u16;
+const VERSION: u16 = version(Format::Record) as u16;
 
 /// A run of stripes: first and last.
 pub(crate) type Run = (u32, u32);

@@ -8,7 +8,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use enfilade_meta::api::level::Level;
 use enfilade_meta::api::moves::{Intent, Reason, Stage};
 use enfilade_meta::api::root::RootView;
 use enfilade_meta::env::Env;
@@ -39,7 +38,7 @@ pub(crate) fn sharing<'a>(
     intent: &Intent,
 ) -> impl Iterator<Item = &'a Intent> + use<'a> {
     let is_rebuild = |one: &Intent| one.reason == Reason::Repair && one.stage == Stage::Make;
-    let shares = is_rebuild(intent) && Level::new(view.level) >= Level::FOURTH;
+    let shares = is_rebuild(intent);
     let volume = intent.volume;
     let intents = view.moves.intents.iter();
     intents.filter(move |one| shares && one.volume == volume && is_rebuild(one))

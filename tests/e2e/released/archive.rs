@@ -116,7 +116,7 @@ impl Archive {
     }
 
     /// Points the tiers and remotes to their present places, and waits for a healthy cluster at the
-    /// archive's level.
+    /// floor.
     pub(super) async fn connect(&self, cluster: &Cluster) {
         if self.level >= 2 {
             let tier = self.path("tier");
@@ -137,8 +137,8 @@ impl Archive {
         cluster.await_health(true).await;
         let levels = cluster.admin(&["upgrade", "status"]).await.unwrap();
         assert_eq!(
-            levels["level"], self.level,
-            "only an operator raises the level"
+            levels["level"], 4,
+            "only an operator raises the level beyond the floor"
         );
     }
 

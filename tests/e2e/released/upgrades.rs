@@ -1,44 +1,49 @@
 //! The data folder of each release, before and after `upgrade finish`.
 
+use std::process::Stdio;
+use std::time::Duration;
+
 use aws_sdk_s3::Client;
 use aws_sdk_s3::types::{
     CompletedMultipartUpload, CompletedPart, ServerSideEncryption, Tag, Tagging,
 };
 use enfilade_cluster::api::level::Level;
-use enfilade_meta::testing::eventually;
+use tokio::io::{AsyncBufReadExt as _, BufReader};
 
 use super::archive::{Archive, Upload};
 use super::contents::{digest, md5, verify};
-use crate::cluster::{Cluster, bytes};
+use crate::cluster::{Cluster, bytes, program};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_folder_of_version_1_is_whole_before_and_after_the_upgrade() {
-    let (archive, mut cluster) = Archive::start(1).await;
-    let error = cluster.admin(&["user", "add", "alice"]).await.unwrap_err();
-    assert!(error.contains("enfilade upgrade finish"), "{error}");
-    verify(&cluster, &archive).await;
-    for refused in use_level_2(&cluster).await {
-        let error = refused.unwrap_err();
-        assert!(error.contains("enfilade upgrade finish"), "{error}");
+async fn a_folder_of_version_1_survives_kills_while_its_level_rises_and_gains_every_feature() {
+    let (archive, folder) = Archive::unpack(1).await;
+    for moment in [
+        "is being raised from level 1",
+        "raising the cluster's level",
+    ] {
+        kill_a_start(&archive.path("data"), moment).await;
     }
-
-    let levels = cluster.admin(&["upgrade", "finish"]).await.unwrap();
-    assert_eq!(levels["level"], Level::NEWEST.get());
-    // The gateway learns the level, and the cluster activates its first key, in the background.
-    eventually(|| async {
-        let results = use_level_2(&cluster).await;
-        results.into_iter().collect::<Result<(), _>>()
-    })
-    .await;
+    let mut cluster = Cluster::start_in(folder, &[]).await;
+    archive.connect(&cluster).await;
+    assert_eq!(use_level_2(&cluster).await, [Ok(()), Ok(()), Ok(())]);
     cluster.admin(&["user", "add", "alice"]).await.unwrap();
-    verify(&cluster, &archive).await;
+    finish_upgrade(&archive, &mut cluster).await;
+}
 
-    cluster.stop().await;
-    cluster.up().await;
-    cluster.await_health(true).await;
-    verify(&cluster, &archive).await;
-    write(&cluster.client(), &archive.manifest.upload).await;
-    cluster.stop().await;
+/// Starts `up`, and kills it as soon as it logs `moment`.
+async fn kill_a_start(data: &str, moment: &str) {
+    let ports = ["--s3", "127.0.0.1:0", "--admin", "127.0.0.1:0"];
+    let mut command = program(&[&["up", "--data", data][..], &ports].concat());
+    command.env("RUST_LOG", "info").stderr(Stdio::piped());
+    let mut child = command.spawn().unwrap();
+    let mut lines = BufReader::new(child.stderr.take().unwrap()).lines();
+    let reached = async { while !lines.next_line().await.unwrap().unwrap().contains(moment) {} };
+    tokio::time::timeout(Duration::from_secs(120), reached)
+        .await
+        .expect(moment);
+    child.kill().await.unwrap();
+    // Its children end with it, and so close the pipe.
+    while lines.next_line().await.unwrap().is_some() {}
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -56,17 +61,21 @@ async fn a_folder_of_version_4_is_whole_before_and_after_the_upgrade() {
     upgrade(4).await;
 }
 
-/// Checks the cluster of an archive at its own level, and at the newest.
 async fn upgrade(level: u32) {
     let (archive, mut cluster) = Archive::start(level).await;
-    verify(&cluster, &archive).await;
+    finish_upgrade(&archive, &mut cluster).await;
+}
+
+/// Checks the cluster of an archive at the floor, and at the newest level.
+async fn finish_upgrade(archive: &Archive, cluster: &mut Cluster) {
+    verify(cluster, archive).await;
 
     let levels = cluster.admin(&["upgrade", "finish"]).await.unwrap();
     assert_eq!(levels["level"], Level::NEWEST.get());
     cluster.stop().await;
     cluster.up().await;
     cluster.await_health(true).await;
-    verify(&cluster, &archive).await;
+    verify(cluster, archive).await;
     write(&cluster.client(), &archive.manifest.upload).await;
     cluster.stop().await;
 }

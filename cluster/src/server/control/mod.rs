@@ -35,7 +35,6 @@ use crate::api::class::ClassCatalog;
 use crate::api::command::{GroupTime, PartitionCommand, PartitionEnvelope};
 use crate::api::encoding::encode;
 use crate::api::error::MetadataError;
-use crate::api::level::Level;
 use crate::api::root::{RootCommand, RootEnvelope, RootView};
 use crate::api::space;
 use crate::metrics::metrics;
@@ -161,9 +160,7 @@ pub(super) async fn run(service: MetadataService, state: Arc<Mutex<ControlLoop>>
             let short =
                 *short.get(view.revision, || space::is_short(view)) || service.has_shortage();
             let spills = service.is_spilling();
-            // Below level 4, garbage does not tell whether it was migrated.
-            let frees_all = short || (spills && view.level < Level::FOURTH.get());
-            service.0.reads.deleted.note_space(frees_all, grace, now);
+            service.0.reads.deleted.note_space(short, grace, now);
             control.short_of_space =
                 (service.0.reads.migrated).note_space(short || spills, grace, now);
         }
@@ -172,13 +169,19 @@ pub(super) async fn run(service: MetadataService, state: Arc<Mutex<ControlLoop>>
         let mut led = service.0.groups.all();
         led.retain(|group| control.lead(&service, group));
         control.tell_times(&service, &led).await;
-        for group in led {
+        for group in &led {
             if view
                 .as_ref()
-                .is_some_and(|view| service.has_work(&group, view))
+                .is_some_and(|view| service.has_work(group, view))
             {
-                control.keep_members(&service, &group);
+                control.keep_members(&service, group);
             }
+        }
+        if service.levels().is_below_floor() {
+            if view.is_some() {
+                service.seek_floor(&led).await;
+            }
+            continue;
         }
         if let Some(view) = &view {
             control.clear_leftovers(&service, view);

@@ -27,7 +27,6 @@ pub(crate) use self::survey::{PAGE, Pages};
 use super::planner::LatestHeartbeats;
 use super::volumes::Underfilled;
 use crate::api::class::ClassCatalog;
-use crate::api::level::Level;
 use crate::api::moves::{Intent, MoveOrder, PlanNote, Reason, Stage};
 use crate::api::root::{RootCommand, RootView};
 use crate::env;
@@ -351,7 +350,6 @@ impl MoveScheduler {
         }
         let (mut orders, mut left) = (Vec::new(), VecDeque::new());
         // The rebuilds of a volume share their reads, so the others join the first without a slot.
-        let shares_reads = Level::new(scene.view.level) >= Level::FOURTH;
         let mut rebuilding = BTreeSet::new();
         while let Some(step) = self.queue.pop_front() {
             if !can_be_made(basis, &step) {
@@ -384,7 +382,7 @@ impl MoveScheduler {
             }
             slots.take(&drives);
             *coming += bytes;
-            if shares_reads && step.is_rebuild() && rebuilding.insert(step.volume) {
+            if step.is_rebuild() && rebuilding.insert(step.volume) {
                 self.retry_siblings(&step, &mut left);
             }
             orders.push(MoveOrder {

@@ -9,7 +9,6 @@ use enfilade_meta::reports::pending::{due_volumes, queues_hash};
 use enfilade_placement::PartitionId;
 
 use crate::api::Result;
-use crate::api::level::Level;
 use crate::api::pending::{PendingAnswer, PendingCall, PendingReport};
 use crate::client::in_process;
 use crate::env;
@@ -44,9 +43,6 @@ impl MetadataService {
         let mut looks: BTreeMap<PartitionId, Look> = BTreeMap::new();
         let mut repeat_at = Duration::ZERO;
         while self.pause(settings.period).await {
-            if self.levels().cluster() < Level::SECOND {
-                continue;
-            }
             let now = self.0.env.clock.now();
             let repeats = now >= repeat_at;
             if repeats {

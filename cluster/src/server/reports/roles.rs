@@ -7,6 +7,7 @@ use std::time::Duration;
 use enfilade_placement::EnclosureId;
 use parking_lot::{Mutex, MutexGuard};
 
+use crate::api::MetadataClient as _;
 use crate::api::Result;
 use crate::api::device::{DeviceStatus, FillLevel};
 use crate::api::error::MetadataError;

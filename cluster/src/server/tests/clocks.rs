@@ -175,7 +175,7 @@ async fn only_a_majority_of_the_clocks_ends_a_retention() {
     cluster.set_clock(2, 400);
     cluster.set_clock(3, 400);
     until_agreed(&cluster, 400).await;
-    let told = cluster.client().agreed_ms().await.unwrap().unwrap();
+    let told = cluster.client().agreed_ms().await.unwrap();
     assert!(told > in_days(399));
     write(&cluster, attempts[0].clone()).await.unwrap();
     cluster.stop().await;

@@ -97,19 +97,13 @@ async fn read_until_due(cluster: &Cluster, client: &Remote, kept: &[u128], expec
 
 /// PROTOCOLS 20.
 #[tokio::test(start_paused = true)]
-async fn a_long_read_retains_only_its_blobs_from_level_3() {
+async fn a_long_read_retains_only_its_blobs() {
     let profile = Profile::new(4, 2).unwrap();
-    for level in [Level::SECOND, Level::THIRD] {
-        let cluster = Cluster::start_at(level, profile, 1, |_| ()).await;
-        let client = cluster.client();
-        make_garbage(&client, profile).await;
-        assert!(due(&client).await.is_empty());
-        let retention = client.retention().await.unwrap();
-        assert_eq!(retention.is_some(), level == Level::THIRD);
-        if level == Level::THIRD {
-            read_until_due(&cluster, &client, &[1], &[2]).await;
-            read_until_due(&cluster, &client, &[], &[1, 2]).await;
-        }
-        cluster.stop().await;
-    }
+    let cluster = Cluster::start_at(Level::NEWEST, profile, 1, |_| ()).await;
+    let client = cluster.client();
+    make_garbage(&client, profile).await;
+    assert!(due(&client).await.is_empty());
+    read_until_due(&cluster, &client, &[1], &[2]).await;
+    read_until_due(&cluster, &client, &[], &[1, 2]).await;
+    cluster.stop().await;
 }

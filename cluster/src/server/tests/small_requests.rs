@@ -2,42 +2,37 @@
 
 use bytes::Bytes;
 use enfilade_meta::testing::eventually;
-use enfilade_placement::{EnclosureId, Profile};
+use enfilade_placement::EnclosureId;
 use futures::future::join_all;
 
 use super::harness::{Cluster, FIRST, bucket, get, put};
 use crate::api::MetadataClient;
 use crate::api::key::ObjectKey;
-use crate::api::level::Level;
 use crate::call::Call;
 use crate::wire::Lane;
 
-/// A cluster at level 1 refuses batches and reads of bare records (PROTOCOLS 10).
 #[tokio::test(start_paused = true)]
-async fn concurrent_requests_get_their_own_answers_at_every_level() {
-    for level in [Level::FIRST, Level::SECOND] {
-        let cluster = Cluster::start_at(level, Profile::new(4, 2).unwrap(), 3, |_| ()).await;
-        let client = cluster.client();
-        let bucket = bucket(&*client, "bucket").await;
-        let requests = (1..=100u8).map(async |number| {
-            let (key, len) = (format!("key-{number}"), usize::from(number));
-            let bytes = Bytes::from(vec![number; len]);
-            let written = put(&*client, bucket, &key, number.into(), bytes.clone()).await;
-            written.unwrap().unwrap();
-            assert_eq!(get(&*client, bucket, &key).await, Some(bytes));
-            let record = client.record(&ObjectKey::new(bucket, key), None).await;
-            assert_eq!(record.unwrap().unwrap().len, u64::from(number));
-        });
-        join_all(requests).await;
-        cluster.stop().await;
-    }
+async fn concurrent_requests_get_their_own_answers() {
+    let cluster = Cluster::start(3).await;
+    let client = cluster.client();
+    let bucket = bucket(&*client, "bucket").await;
+    let requests = (1..=100u8).map(async |number| {
+        let (key, len) = (format!("key-{number}"), usize::from(number));
+        let bytes = Bytes::from(vec![number; len]);
+        let written = put(&*client, bucket, &key, number.into(), bytes.clone()).await;
+        written.unwrap().unwrap();
+        assert_eq!(get(&*client, bucket, &key).await, Some(bytes));
+        let record = client.record(&ObjectKey::new(bucket, key), None).await;
+        assert_eq!(record.unwrap().unwrap().len, u64::from(number));
+    });
+    join_all(requests).await;
+    cluster.stop().await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_batch_is_refused_if_it_is_too_long_or_the_level_is_too_low() {
-    for (level, len, refused) in [(1, 2, true), (2, 64, false), (2, 65, true)] {
-        let profile = Profile::new(4, 2).unwrap();
-        let cluster = Cluster::start_at(Level::new(level), profile, 1, |_| ()).await;
+async fn a_batch_is_refused_if_it_is_too_long() {
+    for (len, refused) in [(64, false), (65, true)] {
+        let cluster = Cluster::start(1).await;
         let (peers, own) = (cluster.service(1).peers(), EnclosureId::new(1));
         peers.learn(own, cluster.address(1));
         let mut client = peers.client(own, Lane::Calls).unwrap();

@@ -158,19 +158,16 @@ impl Cluster {
         Ok(self.metadata.watch_shared(0, Duration::ZERO).await?)
     }
 
-    /// Fails with 409 until the cluster is at feature level 2.
-    pub(super) async fn require_level_2(&self, feature: &str) -> Result<(), AdminError> {
-        self.require_level(Level::SECOND, feature).await
-    }
-
-    /// Fails unless the cluster has reached a level.
+    /// Fails with 409 unless the cluster has reached a level.
     pub(super) async fn require_level(
         &self,
         level: Level,
-        feature: &str,
+        feature: &'static str,
     ) -> Result<(), AdminError> {
         let view = timeout(FACTS_TIMEOUT, self.view()).await??;
-        require_level(&view, level, feature)
+        Level::new(view.level)
+            .allows(feature, level)
+            .map_err(AdminError::conflict)
     }
 
     /// Reads the current documents.
@@ -211,22 +208,6 @@ impl Cluster {
     ) -> Result<RootReply, AdminError> {
         timeout(FACTS_TIMEOUT, self.submit(command)).await?
     }
-}
-
-/// Fails with 409 unless the cluster of `view` has reached a level.
-pub(super) fn require_level(
-    view: &RootView,
-    level: Level,
-    feature: &str,
-) -> Result<(), AdminError> {
-    let level = level.get();
-    if view.level >= level {
-        return Ok(());
-    }
-    Err(AdminError::conflict(format!(
-        "{feature} needs feature level {level}: upgrade every process, then run `enfilade upgrade \
-         finish`"
-    )))
 }
 
 /// Control over enclosure processes. Responds with 503 until the process has set it up.

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use enfilade_cluster::backup::Revisions;
 use enfilade_host::transport::Transport;
-use enfilade_meta::api::level::Level;
 use enfilade_meta::api::root::RootView;
 use enfilade_placement::{EnclosureId, EnclosureState};
 use enfilade_recovery::progress::{Changes, groups, local};
@@ -14,9 +13,6 @@ use super::report_of;
 
 /// The progress of the whole cluster; `None` if no replica saves changes.
 pub(super) async fn of_cluster(view: &RootView, transport: &Transport) -> Option<Changes> {
-    if Level::new(view.level) < Level::THIRD {
-        return None;
-    }
     let ask = async |id: EnclosureId| {
         if let Some(changes) = local(id) {
             return Some((id, changes));

@@ -10,7 +10,6 @@ use anyhow::Result;
 use enfilade_host::hardware::service::{self, Request};
 use enfilade_host::hardware::{Device, DeviceHealth, Sysfs};
 use enfilade_meta::api::document::{DocumentEdit, DocumentKey};
-use enfilade_meta::api::level::Level;
 use enfilade_meta::env::{self, Env};
 use enfilade_placement::{DriveId, EnclosureId};
 use enfilade_storage_node::engine::Engine;
@@ -44,8 +43,8 @@ pub(crate) async fn follow(admin: Weak<Admin>, env: Env) {
         };
         if admin.ready.get().is_some() && !env::is_simulated() {
             refresh(&admin).await;
-            let (records, level) = (records(&admin), admin.monitor.view().level);
-            if records != recorded && Level::new(level) >= Level::THIRD {
+            let records = records(&admin);
+            if records != recorded {
                 match record(&admin, &env, records.clone()).await {
                     Ok(()) => recorded = records,
                     Err(error) => tracing::debug!(%error, "failed to record devices; will retry"),

@@ -2,8 +2,8 @@
 //! the host to the cluster's secrets until it expires.
 //!
 //! A token carries a MAC that is keyed by the cluster token, so any process can verify it, and
-//! rotating the cluster token revokes all join tokens. From level 3, the MAC marks a token as
-//! registered: it then also needs its entry in the [`super::register`].
+//! rotating the cluster token revokes all join tokens. A token also needs its entry in the
+//! [`super::register`].
 
 use std::str::FromStr;
 use std::time::{Duration, UNIX_EPOCH};
@@ -59,18 +59,8 @@ impl JoinToken {
             mac: [0; MAC_BYTES],
             holder: String::new(),
         };
-        token.mac = token.expected_mac(cluster, false);
+        token.mac = token.expected_mac(cluster);
         Ok(token)
-    }
-
-    /// Makes it valid only with its entry in the register.
-    pub(crate) fn into_registered(mut self, cluster: &Token) -> Self {
-        self.mac = self.expected_mac(cluster, true);
-        self
-    }
-
-    pub(crate) fn is_registered(&self, cluster: &Token) -> bool {
-        self.mac[..].ct_eq(&self.expected_mac(cluster, true)).into()
     }
 
     /// Its name in the register, which reveals nothing of it.
@@ -90,8 +80,7 @@ impl JoinToken {
     /// When the token must be refused.
     pub fn verify(&self, cluster: &Token, now_ms: u64) -> Result<()> {
         ensure!(
-            bool::from(self.mac[..].ct_eq(&self.expected_mac(cluster, false)))
-                || self.is_registered(cluster),
+            bool::from(self.mac[..].ct_eq(&self.expected_mac(cluster))),
             "the join token was not issued by this cluster; print a new one with `enfilade cluster \
              token join`"
         );
@@ -123,9 +112,8 @@ impl JoinToken {
         [&expires[..], &self.fingerprint, self.address.as_bytes()].concat()
     }
 
-    fn expected_mac(&self, cluster: &Token, is_registered: bool) -> [u8; MAC_BYTES] {
-        let mark: &[u8] = if is_registered { b"registered " } else { b"" };
-        let message = [mark, PREFIX.as_bytes(), &self.claims()].concat();
+    fn expected_mac(&self, cluster: &Token) -> [u8; MAC_BYTES] {
+        let message = [b"registered ", PREFIX.as_bytes(), &self.claims()].concat();
         let full = hmac_sha256(cluster.text().as_bytes(), &message);
         std::array::from_fn(|index| full[index])
     }

@@ -7,8 +7,7 @@ use enfilade_crypto::KeyId;
 use enfilade_gateway::kms;
 use enfilade_meta::api::document::{DocumentEdit, DocumentKey};
 use enfilade_meta::api::error::MetadataError;
-use enfilade_meta::api::level::Level;
-use enfilade_meta::api::root::{RootRefusal, RootView};
+use enfilade_meta::api::root::RootRefusal;
 
 use super::Custodian;
 use super::file::{KeyFile, Keys};
@@ -47,14 +46,13 @@ type Result<T> = std::result::Result<T, KeyringError>;
 impl Custodian {
     /// Describes the keys and their holders.
     pub async fn status(&self) -> Result<KeyringStatus> {
-        let view = self.upgraded_view().await?;
+        let view = self.metadata.watch(0, Duration::ZERO).await?;
         Ok(self.report(&view, &self.manifest().await?.0))
     }
 
     /// Requests a new master key, and waits for it to become active. A rotation that is in progress
     /// is completed instead.
     pub async fn rotate(&self) -> Result<KeyringStatus> {
-        self.upgraded_view().await?;
         loop {
             let (mut manifest, revision) = self.manifest().await?;
             if manifest.wants_key() || manifest.pending().is_some_and(|entry| !entry.used) {
@@ -75,7 +73,6 @@ impl Custodian {
 
     /// Returns all keys, for a backup. It fails rather than return an incomplete one.
     pub async fn export(&self) -> Result<KeyFile> {
-        self.upgraded_view().await?;
         self.step().await?;
         let status = self.status().await?;
         if status.keys.is_empty() {
@@ -160,7 +157,7 @@ impl Custodian {
                 "invalid keyring: keys: the list is empty"
             )));
         }
-        let view = self.upgraded_view().await?;
+        let view = self.metadata.watch(0, Duration::ZERO).await?;
         let mut merged: Manifest = self.manifest().await?.0;
         merged.adopt(&keys);
         check_count(merged.keys.len())?;
@@ -197,7 +194,6 @@ impl Custodian {
 
     /// Lists the named KMS keys that the keyring serves.
     pub(crate) async fn kms_keys(&self) -> Result<Vec<String>> {
-        self.upgraded_view().await?;
         let documents = self.documents.refresh().await?;
         let names = documents.of_kind(kms::KEY_KIND).map(|(name, _)| name);
         Ok([kms::DEFAULT_KEY]
@@ -228,18 +224,6 @@ impl Custodian {
     fn verify(&self, file: anyhow::Result<KeyFile>) -> Result<Keys> {
         let keys = file.and_then(|file| file.verify(self.cluster));
         keys.map_err(|error| KeyringError::Invalid(error.context("invalid keyring")))
-    }
-
-    async fn upgraded_view(&self) -> Result<RootView> {
-        let view = self.metadata.watch(0, Duration::ZERO).await?;
-        if view.level < Level::SECOND.get() {
-            return Err(KeyringError::Conflict(
-                "encryption keys need cluster level 2; upgrade all processes, then run `enfilade \
-                 upgrade finish`"
-                    .into(),
-            ));
-        }
-        Ok(view)
     }
 
     /// Drives the worker until the status satisfies `done`, or for [`PATIENCE`].

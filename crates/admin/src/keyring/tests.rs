@@ -3,7 +3,6 @@
 use std::fs;
 
 use enfilade_crypto::CryptoError;
-use enfilade_meta::api::level::Level;
 use enfilade_meta::api::memory::MemoryMetadata;
 use enfilade_meta::api::root::{Addresses, BootstrapParams};
 use enfilade_meta::testing::until;
@@ -43,8 +42,8 @@ struct Site {
 }
 
 impl Site {
-    async fn new(level: Level) -> Self {
-        let (folder, metadata) = (tempfile::tempdir().unwrap(), metadata(level).await);
+    async fn new() -> Self {
+        let (folder, metadata) = (tempfile::tempdir().unwrap(), metadata().await);
         Self {
             folder,
             metadata,
@@ -53,7 +52,7 @@ impl Site {
     }
 
     async fn with_active_key() -> Self {
-        let site = Self::new(Level::SECOND).await;
+        let site = Self::new().await;
         site.start(1..=ENCLOSURES).await;
         site.run().await;
         site
@@ -129,7 +128,7 @@ impl Site {
     }
 }
 
-async fn metadata(level: Level) -> Arc<dyn MetadataClient> {
+async fn metadata() -> Arc<dyn MetadataClient> {
     let params = BootstrapParams {
         cluster: CLUSTER,
         profile: Profile::new(2, 2).unwrap(),
@@ -137,7 +136,7 @@ async fn metadata(level: Level) -> Arc<dyn MetadataClient> {
         open_volumes: 1,
         replicas: vec![EnclosureId::new(1)],
     };
-    let metadata = MemoryMetadata::born_at(params, Env::real(), level);
+    let metadata = MemoryMetadata::born(params, Env::real());
     for id in 1..=ENCLOSURES {
         let addresses = Addresses {
             shard: format!("host{id}:1"),
@@ -173,7 +172,7 @@ async fn concurrent_enclosures_agree_on_one_key_and_deliver_it_to_a_gateway() {
 
 #[tokio::test(start_paused = true)]
 async fn a_key_is_not_used_until_three_enclosures_have_stored_it() {
-    let site = Site::new(Level::SECOND).await;
+    let site = Site::new().await;
     site.start([1, 2, 3]).await;
     site.process(1).step().await.unwrap();
     // Enclosure 3 runs, but cannot write its file. A gateway does not count.
@@ -190,7 +189,7 @@ async fn a_key_is_not_used_until_three_enclosures_have_stored_it() {
 
 #[tokio::test(start_paused = true)]
 async fn a_key_whose_creator_was_lost_before_its_first_use_is_replaced() {
-    let site = Site::new(Level::SECOND).await;
+    let site = Site::new().await;
     site.start(1..=ENCLOSURES).await;
     for _ in 0..2 {
         site.process(1).step().await.unwrap();
@@ -318,7 +317,7 @@ async fn metadata_older_than_the_keyring_adopts_the_stored_keys() {
     // The first enclosures to return have lost their files, and must not start a new keyring.
     site.network.0.lock().clear();
     site.destroy([1, 2]);
-    site.metadata = metadata(Level::SECOND).await;
+    site.metadata = metadata().await;
     site.start([1, 2]).await;
     site.run().await;
     assert_eq!(site.status(1).await.keys, []);
@@ -349,14 +348,4 @@ async fn a_gateway_has_a_rotated_key_before_another_process_uses_it() {
     })
     .await;
     assert_ne!(rotation.await.unwrap().unwrap().active, old);
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_level_1_cluster_has_no_keyring_and_names_the_upgrade() {
-    let site = Site::new(Level::FIRST).await;
-    site.start(1..=ENCLOSURES).await;
-    site.run().await;
-    assert!(!site.file(1).exists());
-    let error = site.process(1).rotate().await.unwrap_err().to_string();
-    assert!(error.contains("`enfilade upgrade finish`"), "{error}");
 }

@@ -11,7 +11,6 @@ use std::time::Duration;
 use anyhow::{Result, bail};
 use enfilade_crypto::{DataKey, KeyId};
 use enfilade_meta::api::document::DocumentEdit;
-use enfilade_meta::api::level::Level;
 use enfilade_meta::api::restore::FIRST_LIFE;
 use enfilade_meta::api::root::{RootRefusal, RootView};
 use enfilade_meta::workers::Supervisor;
@@ -113,13 +112,6 @@ impl Custodian {
         Box::pin(async move {
             let mut progress = self.progress.lock().await;
             let view = self.metadata.watch_shared(0, Duration::ZERO).await?;
-            if view.level < Level::SECOND.get() {
-                return Ok(Step {
-                    revision: view.revision,
-                    settled: true,
-                    stuck: false,
-                });
-            }
             let (mut current, revision) = self.manifest().await?;
             self.keyring.set_active(current.active);
             if let Some(key) = &progress.candidate

@@ -107,12 +107,7 @@ impl Reclaimable {
             let mut garbage: DueGarbage = asked.map(ask).buffered(AT_ONCE).collect().await;
             garbage.retain(|(_, volumes)| !volumes.is_empty());
             let turn = self.turn(view, &garbage, volumes);
-            let retention = metadata
-                .retention()
-                .await
-                .ok()
-                .flatten()
-                .unwrap_or_default();
+            let retention = metadata.retention().await.unwrap_or_default();
             for id in turn {
                 self.cursor = Some(id);
                 if let Err(error) = self

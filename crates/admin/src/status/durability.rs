@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use enfilade_host::limits::Limits;
-use enfilade_meta::api::level::Level;
 use enfilade_meta::api::root::RootView;
 use enfilade_placement::durability::{self, Hardware, Layout, Rates};
 use enfilade_placement::liveness::{Shortfall, largest_loss};
@@ -72,7 +71,6 @@ pub fn rebuild_speed(view: &RootView) -> RebuildSpeed {
         drives_max: u64::from(limits.meta.keeper.moves_at_once),
         measured: Some(view.moves.repair_rate).filter(|rate| *rate > 0),
         link: LINK_ASSUMED,
-        shares_reads: Level::new(view.level) >= Level::FOURTH,
         shard_bytes: view.volume_target,
     }
 }

@@ -4,7 +4,6 @@
 
 use anyhow::{Result, anyhow};
 use enfilade_meta::api::document::{DocumentEdit, DocumentKey, Documents};
-use enfilade_meta::api::level::Level;
 use enfilade_meta::env::Env;
 use enfilade_placement::{Drive, DriveId, DriveState, EnclosureId, Topology};
 
@@ -14,7 +13,7 @@ use crate::api::routes::Admin;
 use crate::model::Status;
 use crate::model::growth::{CapacitySample, Growth};
 
-/// A document of the cluster, in JSON, from level 4.
+/// A document of the cluster, in JSON.
 const KIND: &str = "capacity-history";
 
 const DAY_MS: u64 = 86_400_000;
@@ -125,8 +124,7 @@ impl Admin {
     /// Stores the day's sample, unless absent drives would falsify it.
     pub(crate) async fn record_capacity(&self, status: &Status, now_ms: u64) -> Result<()> {
         let is_usable = status.drives.absent == 0 && status.recovery.state != "recovering";
-        let is_allowed = Level::new(self.monitor.view().level) >= Level::FOURTH;
-        let Some(space) = status.space.filter(|_| is_usable && is_allowed) else {
+        let Some(space) = status.space.filter(|_| is_usable) else {
             return Ok(());
         };
         let sample = CapacitySample {

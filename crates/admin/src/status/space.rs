@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use enfilade_meta::api::class::ClassCatalog;
-use enfilade_meta::api::level::Level;
 use enfilade_meta::api::root::RootView;
 use enfilade_meta::api::space::is_full_for;
 use enfilade_placement::capacity::{Capacity, Rooms, writable_bytes};
@@ -240,13 +239,12 @@ pub(crate) fn full_while_down_reason(facts: &Facts) -> Option<String> {
 }
 
 /// The reason for `status` when the cluster is full.
-pub(crate) fn full_reason(space: &Space, level: Level, recovery: &Recovery) -> String {
+pub(crate) fn full_reason(space: &Space, recovery: &Recovery) -> String {
     let hold = restore_hold(recovery);
-    let when = match level >= Level::THIRD {
-        _ if hold.is_some() => "unless the restore keeps it",
+    let when = match hold {
+        Some(_) => "unless the restore keeps it",
         // The source of a move notices it after `orphan_interval`, and then waits `move_grace`.
-        true => "usually within a minute of a delete and about 11 minutes of a move",
-        false => "after all reads that are running have ended",
+        None => "usually within a minute of a delete and about 11 minutes of a move",
     };
     let parts = [
         (space.reclaimable.saturating_sub(space.retained), when),
@@ -270,19 +268,18 @@ mod tests {
 
     #[test]
     fn space_that_reads_retain_is_not_promised_within_a_minute() {
-        let reason = |reclaimable, retained, level| {
+        let reason = |reclaimable, retained| {
             let space = Space {
                 reclaimable,
                 retained,
                 ..Space::default()
             };
-            let text = full_reason(&space, level, &Recovery::default());
+            let text = full_reason(&space, &Recovery::default());
             (text.contains("within a minute"), text.contains("reads"))
         };
-        assert_eq!(reason(9, 0, Level::THIRD), (true, false));
-        assert_eq!(reason(9, 4, Level::THIRD), (true, true));
-        assert_eq!(reason(9, 9, Level::THIRD), (false, true));
-        assert_eq!(reason(9, 0, Level::SECOND), (false, true));
+        assert_eq!(reason(9, 0), (true, false));
+        assert_eq!(reason(9, 4), (true, true));
+        assert_eq!(reason(9, 9), (false, true));
     }
 
     #[test]
@@ -293,7 +290,7 @@ mod tests {
             reclaimable: 9,
             ..Space::default()
         };
-        let text = full_reason(&space, Level::THIRD, &Recovery::default());
+        let text = full_reason(&space, &Recovery::default());
         assert!(
             text.contains(&format!("{minutes} minutes of a move")),
             "{text}"
@@ -316,7 +313,7 @@ mod tests {
                 kept_seconds,
                 ..Recovery::default()
             };
-            let text = full_reason(&space, Level::THIRD, &recovery);
+            let text = full_reason(&space, &recovery);
             assert!(text.contains(step), "{text}");
             assert!(!text.contains("within a minute"), "{text}");
         }

@@ -61,7 +61,6 @@ impl Stripes {
 
 #[cfg(test)]
 mod tests {
-    use enfilade_meta::api::level::Level;
     use enfilade_meta::api::memory::MemoryMetadata;
     use enfilade_meta::api::root::{Addresses, BootstrapParams, RootCommand, RootReply};
     use enfilade_meta::env::Env;
@@ -81,7 +80,7 @@ mod tests {
             open_volumes: 3,
             replicas: vec![EnclosureId::new(1)],
         };
-        let metadata = MemoryMetadata::born_at(params, env.clone(), Level::THIRD);
+        let metadata = MemoryMetadata::born(params, env.clone());
         let root = async |command| {
             let request = RequestId::new(env.random.next_u128());
             metadata.root(request, command).await.unwrap().unwrap()

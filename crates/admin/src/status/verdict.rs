@@ -2,7 +2,6 @@
 
 use enfilade_host::hardware;
 use enfilade_host::plural::counted;
-use enfilade_meta::api::level::Level;
 use enfilade_placement::units::ByteSize;
 use enfilade_placement::{Drive, DriveState, Enclosure, EnclosureState, Profile};
 
@@ -31,9 +30,8 @@ pub(super) fn failures(
     let mut found = Vec::from_iter(processes.iter().filter_map(process_failure));
     let view = &facts.view;
     if let Some(space) = status.space.filter(|_| status.full) {
-        let level = Level::new(view.level);
         let reason = space::full_while_down_reason(facts);
-        let reason = reason.unwrap_or_else(|| space::full_reason(&space, level, &status.recovery));
+        let reason = reason.unwrap_or_else(|| space::full_reason(&space, &status.recovery));
         found.push(codes::CLUSTER_FULL.found(reason));
     }
     found.extend(status.unreachable_ports.iter().map(ports::finding));

@@ -8,7 +8,6 @@ use std::time::Duration;
 use anyhow::Result;
 use enfilade_gateway::jobs::{self, JobSpec};
 use enfilade_host::limits::Limits;
-use enfilade_meta::api::level::Level;
 use enfilade_meta::api::root::RootView;
 use enfilade_meta::env::Env;
 use enfilade_placement::{Volume, VolumeId, VolumeState};
@@ -80,10 +79,7 @@ async fn look(admin: &Admin, env: &Env, sparse: &mut SparseVolumes) -> Result<()
 /// Whether a merge would compete with no move, and could free what it leaves.
 fn is_calm(view: &RootView) -> bool {
     let is_moving = !view.moves.intents.is_empty() || view.moves.backlog_bytes() > 0;
-    Level::new(view.level) >= Level::THIRD
-        && !view.keeps_unnamed()
-        && !view.moves.paused
-        && !is_moving
+    !view.keeps_unnamed() && !view.moves.paused && !is_moving
 }
 
 fn is_sparse(view: &RootView, volume: &Volume) -> bool {

@@ -3,3 +3,4 @@
 pub(crate) mod merges;
 pub(crate) mod predicted;
 pub(crate) mod restore_check;
+pub(crate) mod webhooks;

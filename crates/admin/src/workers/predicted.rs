@@ -5,7 +5,6 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use enfilade_meta::api::document::{DocumentEdit, DocumentKey, Documents};
-use enfilade_meta::api::level::Level;
 use enfilade_meta::api::moves::Subject;
 use enfilade_meta::api::root::{RootCommand, RootView};
 use enfilade_meta::env::Env;
@@ -99,7 +98,7 @@ fn drains(documents: &Documents) -> Result<(u64, Drains), AdminError> {
 /// The drives that predict their failure, have never been drained for it, and pass the brake. A
 /// firmware fault may make every drive of a batch raise the warning at once.
 fn candidates<'a>(view: &'a RootView, documents: &Documents) -> Result<Vec<&'a Drive>, AdminError> {
-    if Level::new(view.level) < Level::THIRD || view.is_recovering() {
+    if view.is_recovering() {
         return Ok(Vec::new());
     }
     let (topology, (_, drains)) = (&view.topology, drains(documents)?);

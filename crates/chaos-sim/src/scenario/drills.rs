@@ -45,7 +45,7 @@ impl Scenario {
         if has(Item::UndoSync) {
             self.beside_clients(self.undo_sync()).await?;
         }
-        let allows_nas = !has(Item::RaiseLevel) && !has(Item::SmallDrives);
+        let allows_nas = !has(Item::SmallDrives);
         if has(Item::Split) && has(Item::Versions) && allows_nas {
             self.beside_clients(self.drill_nas()).await?;
         }

@@ -184,7 +184,7 @@ impl Scenario {
         }
     }
 
-    /// Gives the enclosures of the first chain new positions. It fails below level 3.
+    /// Gives the enclosures of the first chain new positions.
     async fn reorder_chain(&self) {
         let admin = Admin(self.pick(&GATEWAYS));
         let Ok(status) = admin.get("status").await else {
@@ -352,7 +352,7 @@ impl Scenario {
         let sealed = volumes.iter().filter(|it| it["state"] == "sealed");
         let sealed =
             BTreeSet::from_iter(sealed.filter_map(|it| it["id"].as_u64().map(VolumeId::new)));
-        if sealed.is_empty() || self.agenda.borrow().pending.contains(&Item::RaiseLevel) {
+        if sealed.is_empty() {
             return Ok(None);
         }
         let process = self.world.process(Host(1));

@@ -286,13 +286,6 @@ impl Scenario {
                 ADMIN.post("keyring/export", json!({})).await?,
             )
             .await?;
-        if self.plan.has(Item::RaiseLevel) {
-            // The tier may hold packs.
-            self.world.stop(Host::SECOND).await;
-            self.world.start(Host::SECOND).await;
-            self.within(8, async || standby.post("upgrade/finish", json!({})).await)
-                .await?;
-        }
         self.add_tier(standby, 0).await?;
         self.run_job(standby, &format!("tiers/{tier}/recover"), json!({}))
             .await?;

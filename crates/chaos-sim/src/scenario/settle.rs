@@ -52,12 +52,6 @@ pub(super) async fn is_healthy(admin: Admin) -> Result<()> {
 impl Scenario {
     pub(super) async fn settle(&self) -> Result<()> {
         self.make_room().await?;
-        // Below level 3, fragments that have read wrong are never salvaged (PROTOCOLS 22).
-        if self.plan.has(Item::BadReads) && self.agenda.borrow().pending.contains(&Item::RaiseLevel)
-        {
-            let upgrade = async || self.act(ADMIN, Item::RaiseLevel).await;
-            self.until("the cluster is upgraded", upgrade).await?;
-        }
         self.until("lost drives are rebuilt and removed", async || {
             self.remove_lost_drives().await
         })

@@ -74,6 +74,10 @@ pub(super) async fn create_bucket(gateway: Host, bucket: &str, is_versioned: boo
 }
 
 impl Scenario {
+    fn starts_below_floor(&self) -> bool {
+        self.plan.has(Item::RaiseLevel) && draw(self.plan.seed, "former level") < 50
+    }
+
     /// Bootstraps a cluster, and waits until it is healthy.
     async fn found(
         &self,
@@ -93,6 +97,18 @@ impl Scenario {
             Admin(founders[0]).post("birth", birth.clone()).await
         })
         .await?;
+        if self.starts_below_floor() {
+            // The cluster raises its level by itself, once the last of its hosts has this release.
+            NEWEST_LEVEL.set(Level::NEWEST);
+            let hosts = match founders {
+                [alone] => vec![*alone],
+                _ => Vec::from_iter(self.hosts()),
+            };
+            for host in hosts {
+                self.world.stop(host).await;
+                self.world.start(host).await;
+            }
+        }
         let is_ready = async || {
             let status = admin.get("status").await?;
             ensure!(status["healthy"] == true, "{}", status["reasons"]);
@@ -127,9 +143,9 @@ impl Scenario {
 
     pub(super) async fn set_up(&self) -> Result<()> {
         if self.plan.has(Item::RaiseLevel) {
-            // Level 4 is that of the last release, from which users upgrade.
-            NEWEST_LEVEL.set(match draw(self.plan.seed, "former level") < 50 {
-                true => Level::SECOND,
+            // Level 4 is that of the last release, from which users upgrade node by node.
+            NEWEST_LEVEL.set(match self.starts_below_floor() {
+                true => Level::THIRD,
                 false => Level::FOURTH,
             });
         }

@@ -68,7 +68,7 @@ pub(super) async fn run(args: &DuArgs) -> Result<()> {
 async fn report(client: &AdminClient, name: &str, quick: bool) -> Result<Report> {
     let bucket = format!("buckets/{}", utf8_percent_encode(name, NON_ALPHANUMERIC));
     let counters: BucketUsage = client.get(&format!("{bucket}/usage")).await?;
-    let breakdown = match counters.can_survey && !quick {
+    let breakdown = match !quick {
         true => Some(survey(client, &bucket).await?),
         false => None,
     };

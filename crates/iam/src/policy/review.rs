@@ -83,45 +83,6 @@ impl Policy {
         self.first_problem(check).err()
     }
 
-    /// Whether it has a word that a release of cluster level 2 cannot parse.
-    pub fn needs_level_3(&self) -> bool {
-        let mut known: Vec<_> = vocabulary::all_actions().collect();
-        known.retain(|action| !vocabulary::is_level_3_action(action));
-        let is_new = |action: &Action| !known.iter().any(|it| action.pattern.matches_action(it));
-        let is_foreign = |resource: &Template| {
-            let text = resource.text();
-            text != "*" && !RESOURCES.iter().any(|start| text.starts_with(start))
-        };
-        let has_new_word = |statement: &Statement| {
-            let mut resources = statement.resources.iter().flat_map(|it| &it.items);
-            statement.actions.items.iter().any(is_new) || resources.any(is_foreign)
-        };
-        self.statements.iter().any(has_new_word) || self.keys().any(vocabulary::is_level_3_key)
-    }
-
-    /// The lowest cluster level whose releases can parse it, or 0 if any with policies can.
-    pub fn level(&self) -> u32 {
-        if self
-            .keys()
-            .any(|key| key == vocabulary::HEADERS_FROM_UPLOAD)
-        {
-            4
-        } else if self.needs_level_3() {
-            3
-        } else {
-            0
-        }
-    }
-
-    /// The keys in its conditions and variables.
-    fn keys(&self) -> impl Iterator<Item = &str> {
-        self.statements.iter().flat_map(|statement| {
-            let resources = statement.resources.iter().flat_map(|it| &it.items);
-            let tested = statement.conditions.iter().flat_map(|it| it.keys());
-            resources.flat_map(Template::keys).chain(tested)
-        })
-    }
-
     fn first_problem(&self, check: impl Fn(&Statement) -> Checked) -> Result<(), PolicyError> {
         let mut statements = self.statements.iter().enumerate();
         statements.try_for_each(|(index, statement)| {

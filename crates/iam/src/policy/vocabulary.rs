@@ -29,8 +29,8 @@ const S3_ACTIONS: &str = "\
     PutObjectTagging PutObjectVersionAcl PutObjectVersionTagging PutReplicationConfiguration \
     ReplicateDelete ReplicateObject ReplicateTags RestoreObject";
 
-/// Further actions of S3, which level 2 does not know. Only `TagResource` has a use here.
-const LEVEL_3_ACTIONS: &str = "\
+/// Further actions of S3. Only `TagResource` has a use here.
+const UNUSED_ACTIONS: &str = "\
     CreateAccessPoint CreateJob CreateMultiRegionAccessPoint DeleteAccessPoint \
     DeleteAccessPointPolicy DeleteJobTagging GetAccessPoint GetAccessPointPolicy \
     GetAccessPointPolicyStatus GetBucketAbac GetDataAccess GetJobTagging \
@@ -64,9 +64,9 @@ const KEYS: &str = "\
     s3:x-amz-server-side-encryption-customer-algorithm s3:x-amz-storage-class \
     s3:x-amz-website-redirect-location sts:externalid sts:rolesessionname";
 
-/// Further keys, which level 2 does not know. After the first five, they describe what does not
+/// Further keys. After the first five, they describe what does not
 /// exist here, and so have no value, as on AWS for an account without it.
-const LEVEL_3_KEYS: &str = "\
+const FURTHER_KEYS: &str = "\
     aws:multifactorauthpresent aws:requestedregion aws:viaawsservice s3:objectcreationoperation \
     s3:tlsversion aws:calledvia aws:calledviafirst aws:calledvialast aws:multifactorauthage \
     aws:principalorgid aws:principalorgpaths aws:principalservicename \
@@ -75,7 +75,7 @@ const LEVEL_3_KEYS: &str = "\
     s3:accesspointnetworkorigin s3:dataaccesspointaccount s3:dataaccesspointarn \
     s3:inventoryaccessibleoptionalfields kms:viaservice";
 
-/// The only key of level 4. It is `true` while a part or a completion that was refused is tested
+/// This key is `true` while a part or a completion that was refused is tested
 /// again, with the headers that created its upload.
 pub(super) const HEADERS_FROM_UPLOAD: &str = "s3:headersfromupload";
 
@@ -110,7 +110,7 @@ pub(super) fn actions(service: &str) -> impl Iterator<Item = &'static str> {
         "admin" => ADMIN_ACTIONS,
         _ => "",
     };
-    let later = if service == "s3" { LEVEL_3_ACTIONS } else { "" };
+    let later = if service == "s3" { UNUSED_ACTIONS } else { "" };
     [names, later]
         .into_iter()
         .flat_map(str::split_ascii_whitespace)
@@ -141,19 +141,6 @@ pub(super) fn is_other_resource(text: &str) -> bool {
     }
 }
 
-pub(super) fn is_level_3_action(action: &str) -> bool {
-    let name = action.strip_prefix("s3:").unwrap_or_default();
-    LEVEL_3_ACTIONS
-        .split_ascii_whitespace()
-        .any(|it| it == name)
-}
-
-pub(super) fn is_level_3_key(key: &str) -> bool {
-    LEVEL_3_KEYS.split_ascii_whitespace().any(|it| it == key)
-        || key.starts_with(PRINCIPAL_TAG)
-        || key.rsplit(':').next() == Some(ROLES_CLAIM)
-}
-
 /// Whether `name` is an action, in any case and without wildcards.
 pub fn is_action(name: &str) -> bool {
     name.to_ascii_lowercase()
@@ -179,7 +166,7 @@ pub fn canonical_key(name: &str) -> Option<String> {
     });
     let known = KEYS
         .split_ascii_whitespace()
-        .chain(LEVEL_3_KEYS.split_ascii_whitespace())
+        .chain(FURTHER_KEYS.split_ascii_whitespace())
         .chain(SERVICE_KEYS)
         .chain([HEADERS_FROM_UPLOAD])
         .any(|known| known == key);

@@ -78,14 +78,14 @@ fn a_grant_of_nothing_is_named_and_only_sometimes_refused() {
 fn an_identity_policy_may_name_other_services_but_not_missing_admin_resources() {
     let directory = Documents::default().load();
     let table = r#"
-        {} => level 2
-        {"Action": ["s3:*", "s3-object-lambda:*"]} => level 3
-        {"Action": "s3:HeadBucket"} => level 3
-        {"Action": "kms:Decrypt", "Resource": "arn:aws:kms:us-east-1:1:key/a"} => level 3
-        {"Action": "ec2:*", "Condition": {"Null": {"ec2:ResourceTag/a": true}}} => level 3
-        {"Condition": {"NumericLessThan": {"s3:TlsVersion": 1.2}}} => level 3
-        {"Condition": {"StringEquals": {"jwt:roles": "a"}}} => level 3
-        {"Resource": "B:home/${aws:PrincipalTag/team}/*"} => level 3
+        {} => accepted
+        {"Action": ["s3:*", "s3-object-lambda:*"]} => accepted
+        {"Action": "s3:HeadBucket"} => accepted
+        {"Action": "kms:Decrypt", "Resource": "arn:aws:kms:us-east-1:1:key/a"} => accepted
+        {"Action": "ec2:*", "Condition": {"Null": {"ec2:ResourceTag/a": true}}} => accepted
+        {"Condition": {"NumericLessThan": {"s3:TlsVersion": 1.2}}} => accepted
+        {"Condition": {"StringEquals": {"jwt:roles": "a"}}} => accepted
+        {"Resource": "B:home/${aws:PrincipalTag/team}/*"} => accepted
         {"Condition": {"Null": {"ec2:ResourceTag/a": true}}} => unknown condition key
         {"Action": "s33:DeleteObject"} => unknown action
         {"Action": "s3:DeleteObjekt"} => unknown action
@@ -93,16 +93,16 @@ fn an_identity_policy_may_name_other_services_but_not_missing_admin_resources() 
         {"Resource": "arn:aws:s3:us-east-1:1:masters/*"} => is neither
         {"Resource": "arn:enfilade:admin:::users/*"} => matches no resource
         {"Resource": "arn:enfilade:admin:::user"} => matches no resource
-        {"Resource": ["arn:enfilade:admin:::use*", "arn:enfilade:admin:::remotes/DR"]} => level 2
+        {"Resource": ["arn:enfilade:admin:::use*", "arn:enfilade:admin:::remotes/DR"]} => accepted
         {"Resource": "B:masters"} => append /*
-        {"Resource": "B:masters", "Effect": "Allow"} => level 2
+        {"Resource": "B:masters", "Effect": "Allow"} => accepted
         {"Condition": {"StringLike": {"s3:prefix": "m/*"}}} => no action"#;
     for (changes, expected) in cases(table) {
         let found = denial(changes, PolicyKind::Identity).map(|policy| {
             let problem = policy.review(Place::Identity(&["users"]), &directory).err();
-            let level = format!("level {}", 2 + u8::from(policy.needs_level_3()));
+            let valid = "accepted".to_owned();
             let problem = problem.or(policy.idle_denial());
-            problem.map_or(level, |problem| problem.to_string())
+            problem.map_or(valid, |problem| problem.to_string())
         });
         let (Ok(found) | Err(found)) = found;
         assert!(found.contains(expected), "{changes}: {found}");

@@ -137,15 +137,8 @@ impl PartitionCommand {
     /// The minimum cluster level at which the command may be proposed (PROTOCOLS 10).
     pub const fn since(&self) -> Level {
         match self {
-            Self::Key { op, .. } => op.since(),
-            Self::Task {
-                op: TaskOp::Acknowledge { .. },
-                ..
-            } => Level::THIRD,
-            Self::Task { .. } => Level::SECOND,
-            Self::Journal(_) | Self::SkipStamps(_) => Level::THIRD,
             Self::ShortenResults => Level::FIFTH,
-            _ => Level::FIRST,
+            _ => Level::FLOOR,
         }
     }
 }
@@ -436,30 +429,6 @@ impl KeyOp {
         match conditions.if_match {
             Some(ETags::Newest(stamp)) => Some(stamp),
             _ => None,
-        }
-    }
-
-    /// The minimum cluster level at which the operation may be proposed (PROTOCOLS 10).
-    pub const fn since(&self) -> Level {
-        match self {
-            Self::Put { .. }
-            | Self::Delete { .. }
-            | Self::CreateUpload { .. }
-            | Self::PutPart { .. }
-            | Self::CompleteUpload { .. }
-            | Self::AbortUpload { .. }
-            | Self::Condemn { .. } => Level::FIRST,
-            Self::Amend {
-                change: Amendment::Migrate { .. },
-                ..
-            } => Level::FOURTH,
-            Self::Extended { .. }
-            | Self::Amend { .. }
-            | Self::DeleteBypassingGovernance { .. }
-            | Self::Expire { .. }
-            | Self::Import { .. }
-            | Self::Fenced { .. }
-            | Self::Publish { .. } => Level::SECOND,
         }
     }
 }

@@ -9,10 +9,10 @@ use std::convert::Infallible;
 use postcard::{DecodeError, DeserializerError, UnexpectedEnd};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-use super::level::{Format, Level, version};
+use super::level::{Format, version};
 
 /// The version that this build writes, and the only one that it reads.
-pub const VERSION: u8 = version(Format::Encoding, Level::FIRST);
+pub const VERSION: u8 = version(Format::Encoding);
 
 const SERIALIZABLE: &str = "postcard can serialize every encoded type";
 

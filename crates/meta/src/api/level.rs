@@ -7,6 +7,9 @@
 //! [`version`] for formats. The addition stays unused until an operator raises the cluster's level,
 //! which requires every process to support it. Until then, releases can run side by side and any
 //! process can be rolled back.
+//!
+//! [`Level::FLOOR`] is the oldest level at which this release serves. Below it, nothing may be
+//! proposed but what the cluster needs to reach it, so no feature has to test for an older level.
 
 use std::fmt;
 use std::sync::Arc;
@@ -24,16 +27,15 @@ pub struct Level(u32);
 impl Level {
     /// The level of the first release.
     pub const FIRST: Self = Self(1);
-    /// Adds [documents](super::document) and [extensions](super::extension).
-    pub const SECOND: Self = Self(2);
-    /// The level of release 0.3.0. docs/internals/levels.md lists what it adds.
+    /// The level of release 0.3.0.
     pub const THIRD: Self = Self(3);
     /// The level of release 0.4.0.
     pub const FOURTH: Self = Self(4);
     /// Not released yet.
     pub const FIFTH: Self = Self(5);
-    /// The highest level that this binary supports, and the level of new clusters. The binary also
-    /// supports all lower ones.
+    /// The lowest level at which this binary serves. It opens the data of all lower ones.
+    pub const FLOOR: Self = Self::FOURTH;
+    /// The highest level that this binary supports, and the level of new clusters.
     pub const NEWEST: Self = Self::FIFTH;
 
     /// Wraps the number.
@@ -44,6 +46,21 @@ impl Level {
     /// The number.
     pub const fn get(self) -> u32 {
         self.0
+    }
+
+    /// Checks that a cluster at this level may use a feature that level `since` introduced.
+    pub fn allows(self, what: &'static str, since: Self) -> Result<(), LevelError> {
+        if since <= self {
+            Ok(())
+        } else if self < Self::FLOOR {
+            Err(LevelError::BelowFloor(self))
+        } else {
+            Err(LevelError::TooEarly {
+                what,
+                since,
+                cluster: self,
+            })
+        }
     }
 }
 
@@ -66,11 +83,11 @@ pub enum Format {
     Index,
 }
 
-/// The version in which a format is written at a level. Every version constant derives from this.
+/// The version in which a format is written. Every version constant derives from this.
 ///
-/// So far each format has one version and is written as at [`Level::FIRST`], regardless of the
-/// cluster's level. The first format to gain a version must pass the level to its writers.
-pub const fn version(format: Format, _level: Level) -> u8 {
+/// So far each format has one version. The first to gain another must pass the cluster's level to
+/// its writers.
+pub const fn version(format: Format) -> u8 {
     match format {
         Format::Encoding | Format::Superblock | Format::Record => 1,
         // Version 1, never released, did not mark logs created while in doubt.
@@ -94,6 +111,15 @@ pub enum LevelError {
         /// The cluster's level.
         cluster: Level,
     },
+    /// The cluster has not reached [`Level::FLOOR`]; nothing was proposed.
+    #[error(
+        "the cluster is at level {0}, and this release serves from level {floor}: stop every \
+         process, and start them all with this release. `enfilade upgrade status` names those that \
+         are older or silent. To keep the cluster running meanwhile, start this process with its \
+         former release",
+        floor = Level::FLOOR
+    )]
+    BelowFloor(Level),
     /// The process is too old for the cluster and cannot take part until it is upgraded.
     #[error(
         "the cluster is at level {cluster}, but this binary supports at most level {newest}: \
@@ -123,7 +149,8 @@ impl Default for Levels {
 
 impl Levels {
     /// For a process that supports levels up to `newest`. It assumes the first level until it
-    /// learns the cluster's.
+    /// learns the cluster's. Assuming the floor would stop an older cluster, because every message
+    /// carries this level, and a process that hears of one that it lacks stops serving.
     pub(crate) fn up_to(newest: Level) -> Self {
         Self {
             newest,
@@ -162,21 +189,14 @@ impl Levels {
         Ok(())
     }
 
-    /// Checks that a feature introduced at level `since` may be proposed, sent or written. Call
-    /// this before using anything that older releases do not know.
-    ///
-    /// # Errors
-    /// [`LevelError::TooEarly`] if the cluster's level is lower.
+    /// Whether the cluster is not known to have reached [`Level::FLOOR`].
+    pub fn is_below_floor(&self) -> bool {
+        self.cluster() < Level::FLOOR
+    }
+
+    /// [`Level::allows`] for the cluster's last known level.
     pub fn allow(&self, what: &'static str, since: Level) -> Result<(), LevelError> {
-        let cluster = self.cluster();
-        if since > cluster {
-            return Err(LevelError::TooEarly {
-                what,
-                since,
-                cluster,
-            });
-        }
-        Ok(())
+        self.cluster().allows(what, since)
     }
 }
 
@@ -187,14 +207,17 @@ mod tests {
     /// PROTOCOLS 10.
     #[test]
     fn nothing_newer_than_the_clusters_level_is_allowed_and_the_level_never_goes_back() {
-        let levels = Levels::up_to(Level(3));
-        assert!(levels.allow("it", Level(1)).is_ok());
-        let early = levels.allow("it", Level(2)).unwrap_err().to_string();
+        let levels = Levels::up_to(Level(6));
+        assert!(levels.allow("it", Level::FIRST).is_ok() && levels.is_below_floor());
+        let below = levels.allow("it", Level::FLOOR).unwrap_err().to_string();
+        assert!(below.contains("stop every process"), "{below}");
+        levels.learn(Level::FLOOR);
+        let early = levels.allow("it", Level(5)).unwrap_err().to_string();
         assert!(early.contains("upgrade finish"), "{early}");
-        levels.clone().learn(Level(2));
-        assert!(levels.allow("it", Level(2)).is_ok() && levels.allow("it", Level(3)).is_err());
-        levels.learn(Level(1));
-        assert_eq!(levels.cluster(), Level(2));
+        levels.clone().learn(Level(5));
+        assert!(levels.allow("it", Level(5)).is_ok() && levels.allow("it", Level(6)).is_err());
+        levels.learn(Level::FLOOR);
+        assert_eq!(levels.cluster(), Level(5));
     }
 
     /// PROTOCOLS 10.

@@ -67,7 +67,7 @@ use document::{DocumentPage, DocumentQuery};
 use error::MetadataError;
 use extension::{Extensions, OwnedBy};
 use garbage::{GarbageAck, GarbageEntry, GarbageQuery};
-use heartbeat::{DriveReport, GatewayHeartbeat, Heartbeat, HeartbeatReply};
+use heartbeat::{DriveReport, Heartbeat, HeartbeatReply};
 use key::{ObjectKey, RowPrefix};
 use pending::DueGarbage;
 use qos::{Allotments, DemandReport};
@@ -80,7 +80,7 @@ use restore::{ExportPart, ExportQuery, FoundQuery, FoundShard};
 use roles::RoleReport;
 use root::{LedgerQuery, LedgerRow, RootCommand, RootOutcome, RootView};
 use watch::LeaseHolder;
-use work::{NoWork, WorkClient};
+use work::WorkClient;
 
 /// The result of a metadata request.
 pub type Result<T> = std::result::Result<T, MetadataError>;
@@ -125,9 +125,7 @@ pub trait MetadataClient: Send + Sync + 'static {
         &self,
         at: &ObjectKey,
         version: Option<VersionId>,
-    ) -> Result<Option<ObjectRecord>> {
-        Ok(self.object(at, version).await?.map(|found| found.record))
-    }
+    ) -> Result<Option<ObjectRecord>>;
 
     /// Returns up to `limit` blobs of a record whose content is stored in separate rows, starting
     /// with the blob that contains byte `offset`. Empty past the end of the object. Deleted
@@ -148,11 +146,9 @@ pub trait MetadataClient: Send + Sync + 'static {
     /// either dead, or not yet committed by its writer. The lookup has no side effects.
     async fn blob(&self, at: &ObjectKey, blob: BlobId) -> Result<Option<Blob>>;
 
-    /// Like [`Self::blob`] for many blobs, in their order. From level 3 it takes one request per
+    /// Like [`Self::blob`] for many blobs, in their order. It takes one request per
     /// bucket and partition.
-    async fn references(&self, blobs: &[(ObjectKey, BlobId)]) -> Result<Vec<Option<Blob>>> {
-        each_reference(self, blobs).await
-    }
+    async fn references(&self, blobs: &[(ObjectKey, BlobId)]) -> Result<Vec<Option<Blob>>>;
 
     /// Lists one page of a bucket's keys, in byte order.
     async fn list(&self, bucket: BucketId, query: ListQuery) -> Result<ListPage>;
@@ -165,13 +161,7 @@ pub trait MetadataClient: Send + Sync + 'static {
 
     /// Like [`Self::usage`] for several buckets, with one request per partition. Empty buckets may
     /// be omitted. Requires level 2.
-    async fn usage_of(&self, buckets: &BTreeSet<BucketId>) -> Result<BTreeMap<BucketId, Usage>> {
-        let mut usages = BTreeMap::new();
-        for bucket in buckets {
-            usages.insert(*bucket, self.usage(*bucket).await?);
-        }
-        Ok(usages)
-    }
+    async fn usage_of(&self, buckets: &BTreeSet<BucketId>) -> Result<BTreeMap<BucketId, Usage>>;
 
     /// Lists one page of a bucket's open multipart uploads, ordered by key, then upload id.
     async fn uploads(&self, bucket: BucketId, query: UploadsQuery) -> Result<UploadsPage>;
@@ -179,41 +169,30 @@ pub trait MetadataClient: Send + Sync + 'static {
     /// Lists one page of an upload's parts by number. `None` if the upload does not exist.
     async fn parts(&self, at: &ObjectKey, query: PartsQuery) -> Result<Option<PartsPage>>;
 
-    /// Like [`Self::parts`], with the compression of each part. At level 1 there is none.
-    async fn stored_parts(&self, at: &ObjectKey, query: PartsQuery) -> Result<Option<StoredParts>> {
-        Ok(self.parts(at, query).await?.map(StoredParts::from))
-    }
+    /// Like [`Self::parts`], with the compression of each part.
+    async fn stored_parts(&self, at: &ObjectKey, query: PartsQuery) -> Result<Option<StoredParts>>;
 
-    /// Returns an open upload with its extensions, or `None` if it does not exist. At level 1 there
-    /// are no extensions, and `created_ms` is 0.
+    /// Returns an open upload with its extensions, or `None` if it does not exist.
     async fn upload(
         &self,
         at: &ObjectKey,
         upload: UploadId,
-    ) -> Result<Option<(UploadRecord, Extensions)>> {
-        upload_from_parts(self, at, upload).await
-    }
+    ) -> Result<Option<(UploadRecord, Extensions)>>;
 
     /// Returns the owning account of each version or upload, in order. `None` if it has no ACL
     /// extension or no longer exists.
     async fn owners(
         &self,
-        _bucket: BucketId,
+        bucket: BucketId,
         entries: Vec<(String, OwnedBy)>,
-    ) -> Result<Vec<Option<String>>> {
-        Ok(vec![None; entries.len()])
-    }
+    ) -> Result<Vec<Option<String>>>;
 
-    /// Returns a page of documents; an empty one at level 1. Most callers want a
+    /// Returns a page of documents. Most callers want a
     /// [`crate::client::documents::DocumentCache`].
-    async fn documents(&self, _query: DocumentQuery) -> Result<DocumentPage> {
-        Ok(DocumentPage::default())
-    }
+    async fn documents(&self, query: DocumentQuery) -> Result<DocumentPage>;
 
-    /// The interface of tasks, queues and scans. A client that wraps another must forward it.
-    fn work(&self) -> &dyn WorkClient {
-        &NoWork
-    }
+    /// The interface of tasks, queues and scans.
+    fn work(&self) -> &dyn WorkClient;
 
     /// Whether a bucket has no objects, versions or delete markers. Open uploads do not count.
     async fn is_empty(&self, bucket: BucketId) -> Result<bool>;
@@ -222,16 +201,12 @@ pub trait MetadataClient: Send + Sync + 'static {
     async fn garbage(&self, query: GarbageQuery) -> Result<Vec<GarbageEntry>>;
 
     /// Returns the partitions and volumes for which [`Self::garbage`] may return entries, as of a
-    /// few seconds ago. `None` if that is unknown, as at level 1: every partition must be asked.
-    async fn due_garbage(&self) -> Result<Option<DueGarbage>> {
-        Ok(None)
-    }
+    /// few seconds ago. `None` if that is unknown: every partition must be asked.
+    async fn due_garbage(&self) -> Result<Option<DueGarbage>>;
 
     /// Returns a split point that divides a partition into halves of about equal size. `None` if
     /// the partition has fewer than two keys or the point is unknown.
-    async fn middle(&self, _partition: PartitionId) -> Result<Option<RowPrefix>> {
-        Ok(None)
-    }
+    async fn middle(&self, partition: PartitionId) -> Result<Option<RowPrefix>>;
 
     /// Acknowledges dropped blobs. A garbage entry is removed once all members have acknowledged
     /// it.
@@ -256,9 +231,7 @@ pub trait MetadataClient: Send + Sync + 'static {
 
     /// Like [`Self::watch`], but shares the client's cached view instead of copying it. The view's
     /// time may be that of its last change. Drop the view soon, so that its memory can be reused.
-    async fn watch_shared(&self, since: u64, wait: Duration) -> Result<Arc<RootView>> {
-        self.watch(since, wait).await.map(Arc::new)
-    }
+    async fn watch_shared(&self, since: u64, wait: Duration) -> Result<Arc<RootView>>;
 
     /// Like [`Self::watch_shared`], for a gateway that will judge requests by the view, until
     /// [`watch::VIEW_LEASE`] after this call began. Changes are not acknowledged while it may be
@@ -290,26 +263,20 @@ pub trait MetadataClient: Send + Sync + 'static {
     /// leader's memory and never committed.
     async fn heartbeat(&self, beat: Heartbeat) -> Result<HeartbeatReply>;
 
-    /// Reports a gateway's liveness and its oldest in-flight read to the root leader, which keeps
-    /// the report in memory.
-    async fn gateway_beat(&self, beat: GatewayHeartbeat) -> Result<()>;
+    /// Reports the levels that an enclosure's process supports, and its metadata device, to the root
+    /// leader, which keeps the report in memory.
+    async fn meta_beat(&self, beat: roles::MetaHeartbeat) -> Result<()>;
 
-    /// Like [`Self::gateway_beat`], with the data that the reads need. Requires level 3.
-    async fn report_reads(&self, report: reads::ReadReport) -> Result<()> {
-        self.gateway_beat(report.beat).await
-    }
+    /// Reports a gateway's liveness and the data that its reads need to the root leader, which
+    /// keeps the report in memory.
+    async fn report_reads(&self, report: reads::ReadReport) -> Result<()>;
 
-    /// Returns the dead blobs that running reads may need. `None` if that is unknown, as below
-    /// level 3: only [`HeartbeatReply::spare`] then tells what must be kept.
-    async fn retention(&self) -> Result<Option<reads::Retention>> {
-        Ok(None)
-    }
+    /// Returns the dead blobs that running reads may need.
+    async fn retention(&self) -> Result<reads::Retention>;
 
     /// Reports the demand of a gateway's tenants to the root leader, which keeps the report in
     /// memory, and returns the gateway's rates. Requires level 2.
-    async fn report_demand(&self, _report: DemandReport) -> Result<Allotments> {
-        Err(MetadataError::Invalid("QoS is not supported".to_owned()))
-    }
+    async fn report_demand(&self, report: DemandReport) -> Result<Allotments>;
 
     /// Returns the latest reports that the root leader has received on drives that nodes serve or
     /// are looking for. A drive may have reports from several nodes, or none since the last
@@ -318,100 +285,46 @@ pub trait MetadataClient: Send + Sync + 'static {
 
     /// Returns the root leader's latest report for each running role: its supported level and
     /// metadata device. A new leader has all reports within [`roles::SILENCE`].
-    async fn roles(&self) -> Result<Vec<RoleReport>> {
-        Ok(Vec::new())
-    }
+    async fn roles(&self) -> Result<Vec<RoleReport>>;
 
     /// Returns the status of every Raft group on every replica that responds.
     async fn groups(&self) -> Result<Vec<GroupStatus>>;
 
     /// Reads the clocks of the given metadata services, or of all. Those that do not respond are
-    /// left out, and below level 4 all are.
+    /// left out.
     #[doc(hidden)]
     async fn clocks(
         &self,
-        _of: Option<&[enfilade_placement::EnclosureId]>,
-    ) -> Result<clocks::ClockReadings> {
-        Ok(clocks::ClockReadings::new())
-    }
+        of: Option<&[enfilade_placement::EnclosureId]>,
+    ) -> Result<clocks::ClockReadings>;
 
     /// Returns the Unix time, in milliseconds, by which data may be erased: one that a majority of
-    /// the root group's clocks have reached (PROTOCOLS 3). `None` below level 4.
-    async fn agreed_ms(&self) -> Result<Option<u64>> {
-        Ok(None)
-    }
+    /// the root group's clocks have reached (PROTOCOLS 3).
+    async fn agreed_ms(&self) -> Result<u64>;
 
     /// Returns the next part of a group's rows. All parts come from one snapshot, taken after the
     /// first part was requested (PROTOCOLS 9). Fails with [`MetadataError::Invalid`] if the replica
     /// no longer has the export; restart it under a new id.
-    async fn export(&self, _query: ExportQuery) -> Result<ExportPart> {
-        Err(MetadataError::Invalid("export is not supported".to_owned()))
-    }
+    async fn export(&self, query: ExportQuery) -> Result<ExportPart>;
 
     /// Returns the plan of a restore whose partitions the nodes load, if there was one.
-    async fn loading(&self) -> Result<Option<loading::Loading>> {
-        Ok(None)
-    }
+    async fn loading(&self) -> Result<Option<loading::Loading>>;
 
     /// Returns the last log entry of each partition that the nodes load, until the recovery ends.
-    async fn loaded_entries(&self) -> Result<loading::LoadedEntries> {
-        Ok(loading::LoadedEntries::new())
-    }
+    async fn loaded_entries(&self) -> Result<loading::LoadedEntries>;
 
     /// Lists, in order, the shards that nodes have reported since a restore, with their drives.
-    async fn found_shards(&self, _query: FoundQuery) -> Result<Vec<(DriveId, FoundShard)>> {
-        Ok(Vec::new())
-    }
+    async fn found_shards(&self, query: FoundQuery) -> Result<Vec<(DriveId, FoundShard)>>;
 
     /// Returns one partition's dead blobs in a volume that some member has yet to drop. Beyond
     /// `limit`, the most recently deleted are omitted.
     async fn dead(
         &self,
-        _partition: PartitionId,
-        _volume: VolumeId,
-        _limit: usize,
-    ) -> Result<Vec<BlobId>> {
-        Ok(Vec::new())
-    }
+        partition: PartitionId,
+        volume: VolumeId,
+        limit: usize,
+    ) -> Result<Vec<BlobId>>;
 
     /// Returns the volumes for which [`Self::dead`] may return blobs of a partition.
-    async fn dead_volumes(&self, _partition: PartitionId) -> Result<pending::DueVolumes> {
-        Ok(pending::DueVolumes::Any)
-    }
-}
-
-/// Implements [`MetadataClient::upload`] with the requests of level 1.
-pub(crate) async fn upload_from_parts(
-    client: &(impl MetadataClient + ?Sized),
-    at: &ObjectKey,
-    upload: UploadId,
-) -> Result<Option<(UploadRecord, Extensions)>> {
-    let query = PartsQuery {
-        upload,
-        after: 0,
-        limit: 0,
-    };
-    Ok(client.parts(at, query).await?.map(|page| {
-        let record = UploadRecord {
-            id: upload,
-            created_ms: 0,
-            attributes: page.attributes,
-            checksum: page.checksum,
-        };
-        (record, Extensions::default())
-    }))
-}
-
-/// Implements [`MetadataClient::references`] with a request for each blob.
-pub(crate) async fn each_reference(
-    client: &(impl MetadataClient + ?Sized),
-    blobs: &[(ObjectKey, BlobId)],
-) -> Result<Vec<Option<Blob>>> {
-    const AT_ONCE: usize = 32;
-    let mut found = Vec::with_capacity(blobs.len());
-    for some in blobs.chunks(AT_ONCE) {
-        let lookups = Vec::from_iter(some.iter().map(|(at, blob)| client.blob(at, *blob)));
-        found.extend(futures::future::try_join_all(lookups).await?);
-    }
-    Ok(found)
+    async fn dead_volumes(&self, partition: PartitionId) -> Result<pending::DueVolumes>;
 }

@@ -103,8 +103,13 @@ fn expected(view: &RootView) -> BTreeSet<Role> {
     let drives = view.topology.drives.values();
     let drives = drives.filter(|drive| drive.state != DriveState::Replaced);
     let nodes = drives.map(|drive| drive.enclosure).filter(|id| !is_out(id));
+    // No node runs below the floor. Its process reports as a metadata service instead.
+    let node = match Level::new(view.level) < Level::FLOOR {
+        true => Role::Meta,
+        false => Role::Node,
+    };
     let metas = holders(view).into_iter().filter(|id| !is_out(id));
-    nodes.map(Role::Node).chain(metas.map(Role::Meta)).collect()
+    nodes.map(node).chain(metas.map(Role::Meta)).collect()
 }
 
 /// The enclosures that hold metadata replicas.
@@ -120,7 +125,10 @@ mod tests {
     use enfilade_placement::{ChainId, Drive, DriveId, Enclosure, Generation};
 
     fn view() -> RootView {
-        let mut view = RootView::default();
+        let mut view = RootView {
+            level: Level::FLOOR.get(),
+            ..RootView::default()
+        };
         for id in 1..=3 {
             let enclosure = EnclosureId::new(id);
             let entry = Enclosure {
@@ -187,5 +195,17 @@ mod tests {
         reports.retain(|report| report.newest > Level::FIRST);
         reports.push(report(Role::Node(two), 1, 2));
         assert_eq!(behind(&view, &reports), "");
+    }
+
+    #[test]
+    fn below_the_floor_a_waiting_process_stands_for_its_node() {
+        let view = RootView { level: 3, ..view() };
+        let waiting = |id| report(Role::Meta(EnclosureId::new(id)), 1, 5);
+        let found = behind(&view, &[1, 2].map(waiting), SILENCE, Level::FIFTH);
+        assert!(
+            found.len() == 1 && found[0].contains("enclosure 3 is silent"),
+            "{found:?}"
+        );
+        assert!(behind(&view, &[1, 2, 3].map(waiting), SILENCE, Level::FIFTH).is_empty());
     }
 }

@@ -39,7 +39,7 @@ pub struct RootEnvelope {
 /// A command of the root group. Each is applied atomically, or refused and changes nothing.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RootCommand {
-    /// Bootstraps the cluster at level 1 (PROTOCOLS 10). Refused if it already exists.
+    /// How the first release bootstrapped a cluster, at level 1. Only old logs hold it.
     Init(BootstrapParams),
     /// Registers an enclosure at the end of its chain. A retry with the same request id, or a join
     /// of the same enclosure with new addresses, returns the same id.
@@ -437,22 +437,18 @@ pub enum RootCommand {
         /// Whether it has no others.
         complete: bool,
     },
+    /// Raises a recovering cluster to level 4, where [`RootCommand::RaiseLevel`] is refused. The
+    /// leader proposes it, once every process supports level 5 and so can decode it.
+    ReachFloor,
 }
 
 impl RootCommand {
-    /// The minimum cluster level at which the command may be proposed (PROTOCOLS 10).
+    /// The minimum cluster level at which a client may propose the command (PROTOCOLS 10).
     pub const fn since(&self) -> Level {
         match self {
-            Self::EditDocuments { .. }
-            | Self::CreateBucketWith { .. }
-            | Self::IfBucket { .. }
-            | Self::OpenPoolVolume { .. } => Level::SECOND,
-            Self::EndRetention
-            | Self::SkipBucketIds(_)
-            | Self::RenewBucket { .. }
-            | Self::OfferPartitions { .. }
-            | Self::OrderChain { .. } => Level::THIRD,
-            _ => Level::FIRST,
+            // An enclosure that stays silent keeps a cluster from the floor until it is out.
+            Self::SetEnclosure { .. } | Self::RaiseLevel { .. } => Level::FIRST,
+            _ => Level::FLOOR,
         }
     }
 }

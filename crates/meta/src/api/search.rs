@@ -95,18 +95,6 @@ impl Filter {
         mistakes::accents(self)
     }
 
-    /// Whether the expression has a form that a partition of level 2 would refuse.
-    pub fn needs_level_3(&self) -> bool {
-        self.predicate.as_ref().is_some_and(Predicate::is_extended)
-    }
-
-    /// Whether the expression has a form that a partition of level 3 would refuse.
-    pub fn needs_level_4(&self) -> bool {
-        self.predicate
-            .as_ref()
-            .is_some_and(Predicate::has_informal_unit)
-    }
-
     /// Whether the expression reads a tag.
     pub fn reads_tags(&self) -> bool {
         self.fields.iter().any(|one| matches!(one, Field::Tag(_)))

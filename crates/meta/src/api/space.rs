@@ -11,7 +11,6 @@ use enfilade_placement::{
 
 use super::class::ClassCatalog;
 use super::heartbeat::DriveReport;
-use super::level::Level;
 use super::root::RootView;
 
 /// [`lacks_volumes_of`] for the class `STANDARD`.
@@ -122,18 +121,11 @@ pub fn shortfall(
     (!possible.is_some_and(|possible| possible.covers(required))).then_some(required)
 }
 
-/// Whether deleted data should be freed early: a drive is full, or `STANDARD` has run out of
-/// volumes. The root state does not say how full the other drives are. From level 4, it does not
-/// tell whether `STANDARD` needs volumes either; see [`has_run_out`].
-#[doc(hidden)]
+/// Whether a drive is full, so that deleted data should be freed early. The root state does not
+/// say how full the other drives are, nor which classes need volumes; see [`has_run_out`].
 pub fn is_short(view: &RootView) -> bool {
     let mut drives = view.topology.drives.values();
-    let standard = |profile| ClassCatalog::from_parts(profile, [], []);
-    let profile = view
-        .profile
-        .filter(|_| Level::new(view.level) < Level::FOURTH);
     drives.any(|drive| drive.state == DriveState::Full)
-        || profile.is_some_and(|profile| has_run_out(view, &standard(profile)))
 }
 
 /// Whether any class lacks volumes although enough of its drives are in service. With too few, the

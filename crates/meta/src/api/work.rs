@@ -14,7 +14,6 @@ use serde::{Deserialize, Serialize};
 use super::Result;
 use super::command::{GroupTime, Outcome};
 use super::encoding::bytes_field;
-use super::error::MetadataError;
 use super::extension::OwnedBy;
 use super::journal::JournalOp;
 use super::key::RowPrefix;
@@ -446,8 +445,7 @@ pub struct ClassAndRestore {
 
 /// Client interface of the background work, from [`super::MetadataClient::work`].
 ///
-/// Reads are linearizable within a partition. At level 1, `status` is empty, `classes` finds none,
-/// and the other methods fail with [`MetadataError::Invalid`].
+/// Reads are linearizable within a partition.
 #[async_trait]
 pub trait WorkClient: Send + Sync + 'static {
     /// Returns the status of all partitions in key order. Their ranges have no gaps, even during a
@@ -456,9 +454,7 @@ pub trait WorkClient: Send + Sync + 'static {
 
     /// Returns a hash that changes within about a second after a queue or the set of partitions
     /// does, at the cost of one request. `None` if it is unknown.
-    async fn queues_hash(&self) -> Result<Option<u64>> {
-        Ok(None)
-    }
+    async fn queues_hash(&self) -> Result<Option<u64>>;
 
     /// Returns the status of one partition.
     async fn partition_status(&self, partition: PartitionId) -> Result<WorkStatus>;
@@ -469,14 +465,10 @@ pub trait WorkClient: Send + Sync + 'static {
 
     /// Proposes a command of the move journal. `Ok` means that the outcome is committed. Requires
     /// level 3.
-    async fn journal(&self, _partition: PartitionId, _op: JournalOp) -> Result<Outcome> {
-        unsupported()
-    }
+    async fn journal(&self, partition: PartitionId, op: JournalOp) -> Result<Outcome>;
 
     /// Leaves at least `count` stamps unused in every partition. Requires level 3.
-    async fn skip_stamps(&self, _count: u64) -> Result<()> {
-        unsupported()
-    }
+    async fn skip_stamps(&self, count: u64) -> Result<()>;
 
     /// Returns a queue's entries with sequence numbers above `after`, in order: at most `limit`,
     /// [`super::query::PAGE_MAX`] and about 1 MiB. Only an empty result means that none remain.
@@ -511,51 +503,4 @@ pub trait WorkClient: Send + Sync + 'static {
         bucket: BucketId,
         versions: Vec<(String, OwnedBy)>,
     ) -> Result<Vec<ClassAndRestore>>;
-}
-
-/// The [`WorkClient`] of a [`super::MetadataClient`] that supports no background work.
-pub(super) struct NoWork;
-
-fn unsupported<T>() -> Result<T> {
-    let text = "this metadata client does not support background work";
-    Err(MetadataError::Invalid(text.to_owned()))
-}
-
-#[async_trait]
-impl WorkClient for NoWork {
-    async fn status(&self) -> Result<Vec<WorkStatus>> {
-        Ok(Vec::new())
-    }
-
-    async fn partition_status(&self, _: PartitionId) -> Result<WorkStatus> {
-        unsupported()
-    }
-
-    async fn task(&self, _: PartitionId, _: JobId, _: TaskOp) -> Result<Outcome> {
-        unsupported()
-    }
-
-    async fn outbox(&self, _: PartitionId, _: Queue, _: u64, _: u32) -> Result<Vec<OutboxEntry>> {
-        unsupported()
-    }
-
-    async fn scan(&self, _: PartitionId, _: ScanQuery) -> Result<ScanPage> {
-        unsupported()
-    }
-
-    async fn search(&self, _: SearchQuery) -> Result<SearchPage> {
-        unsupported()
-    }
-
-    async fn staging(&self, _: PartitionId, _: BucketId, _: u32) -> Result<Vec<ListedUpload>> {
-        unsupported()
-    }
-
-    async fn classes(
-        &self,
-        _: BucketId,
-        versions: Vec<(String, OwnedBy)>,
-    ) -> Result<Vec<ClassAndRestore>> {
-        Ok(vec![ClassAndRestore::default(); versions.len()])
-    }
 }

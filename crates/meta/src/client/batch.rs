@@ -19,7 +19,6 @@ use super::remote::Message;
 use crate::api::command::PartitionCommand;
 use crate::api::encoding::encoded_len;
 use crate::api::error;
-use crate::api::level::Level;
 use crate::api::{IsAbandoned, Result};
 use crate::call::{Answer, Call};
 use crate::env::is_simulated;
@@ -67,8 +66,8 @@ impl Batcher {
                 message.send_one(call).await
             })
         };
-        let batches = peers.identity().levels().cluster() >= Level::SECOND && is_small(call);
-        let Some(group) = call.group().filter(|_| batches) else {
+
+        let Some(group) = call.group().filter(|_| is_small(call)) else {
             return alone().await;
         };
         let queue = self.queue((replica, group, call.writes()));

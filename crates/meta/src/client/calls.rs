@@ -19,7 +19,7 @@ use crate::api::document::{DocumentPage, DocumentQuery};
 use crate::api::error::MetadataError;
 use crate::api::extension::{Extensions, OwnedBy};
 use crate::api::garbage::{GarbageAck, GarbageEntry, GarbageQuery};
-use crate::api::heartbeat::{DriveReport, GatewayHeartbeat, Heartbeat, HeartbeatReply};
+use crate::api::heartbeat::{DriveReport, Heartbeat, HeartbeatReply};
 use crate::api::key::{ObjectKey, RowPrefix};
 use crate::api::level::Level;
 use crate::api::loading::{LoadedEntries, Loading};
@@ -36,7 +36,7 @@ use crate::api::roles::{MetaHeartbeat, RoleReport};
 use crate::api::root::{LedgerQuery, LedgerRow, RootCommand, RootOutcome, RootView};
 use crate::api::watch::LeaseHolder;
 use crate::api::work::WorkClient;
-use crate::api::{IsAbandoned, MetadataClient, Result, upload_from_parts};
+use crate::api::{IsAbandoned, MetadataClient, Result};
 use crate::call::{Answer, Call};
 
 /// Extracts the expected response variant.
@@ -72,20 +72,6 @@ impl<T: Transport> Client<T> {
         self.perform(call, &mut self.effort()).await
     }
 
-    /// Reads the data that running reads need. The cluster must be at level 3.
-    #[doc(hidden)]
-    pub async fn ask_retention(&self) -> Result<Retention> {
-        let call = Call::Retention;
-        expect!(&call, self.ask_root(&call).await?, Answer::Retention)
-    }
-
-    /// Sends a metadata service's heartbeat and device status to the root leader.
-    #[doc(hidden)]
-    pub async fn meta_beat(&self, beat: MetaHeartbeat) -> Result<()> {
-        let call = Call::MetaBeat(beat);
-        expect!(&call, self.ask_root(&call).await?, Answer::MetaBeat)
-    }
-
     /// Proposes a single-key command to the key's partition, rerouting if the route is stale.
     async fn write_key(
         &self,
@@ -102,7 +88,7 @@ impl<T: Transport> Client<T> {
         let row = ObjectKey::new(bucket, key.clone()).row_prefix();
         let mut effort = self.effort();
         effort.is_abandoned = is_abandoned;
-        self.require(op.since(), &mut effort).await?;
+        self.require(Level::FLOOR, &mut effort).await?;
         let (mut partition, epoch) = self.route(&row, &mut effort).await?;
         let deadline = self.deadline(partition, &mut effort).await?;
         let command = PartitionCommand::Key {
@@ -174,10 +160,6 @@ impl<T: Transport> MetadataClient for Client<T> {
         at: &ObjectKey,
         version: Option<VersionId>,
     ) -> Result<Option<ObjectRecord>> {
-        let level = self.known_view().map(|view| Level::new(view.level));
-        if level < Some(Level::SECOND) {
-            return Ok(self.object(at, version).await?.map(|found| found.record));
-        }
         let make = |partition| Call::Record {
             partition,
             at: at.clone(),
@@ -261,9 +243,6 @@ impl<T: Transport> MetadataClient for Client<T> {
     }
 
     async fn stored_parts(&self, at: &ObjectKey, query: PartsQuery) -> Result<Option<StoredParts>> {
-        if self.level(Level::SECOND, &mut self.effort()).await? < Level::SECOND {
-            return Ok(self.parts(at, query).await?.map(StoredParts::from));
-        }
         let make = |partition| Call::StoredParts {
             partition,
             at: at.clone(),
@@ -278,9 +257,6 @@ impl<T: Transport> MetadataClient for Client<T> {
         at: &ObjectKey,
         upload: UploadId,
     ) -> Result<Option<(UploadRecord, Extensions)>> {
-        if self.level(Level::SECOND, &mut self.effort()).await? < Level::SECOND {
-            return upload_from_parts(self, at, upload).await;
-        }
         let make = |partition| Call::Upload {
             partition,
             at: at.clone(),
@@ -312,9 +288,6 @@ impl<T: Transport> MetadataClient for Client<T> {
     }
 
     async fn documents(&self, query: DocumentQuery) -> Result<DocumentPage> {
-        if self.level(Level::SECOND, &mut self.effort()).await? < Level::SECOND {
-            return Ok(DocumentPage::default());
-        }
         let call = Call::Documents(query);
         expect!(&call, self.ask_root(&call).await?, Answer::Documents)
     }
@@ -357,7 +330,7 @@ impl<T: Transport> MetadataClient for Client<T> {
 
     async fn due_garbage(&self) -> Result<Option<DueGarbage>> {
         Ok(match self.pending(PendingCall::Garbage).await? {
-            Some(PendingAnswer::Garbage(due)) => Some(due),
+            PendingAnswer::Garbage(due) => Some(due),
             _ => None,
         })
     }
@@ -440,9 +413,9 @@ impl<T: Transport> MetadataClient for Client<T> {
         expect!(&call, self.ask_root(&call).await?, Answer::Heartbeat)
     }
 
-    async fn gateway_beat(&self, beat: GatewayHeartbeat) -> Result<()> {
-        let call = Call::GatewayBeat(beat);
-        expect!(&call, self.ask_root(&call).await?, Answer::GatewayBeat)
+    async fn meta_beat(&self, beat: MetaHeartbeat) -> Result<()> {
+        let call = Call::MetaBeat(beat);
+        expect!(&call, self.ask_root(&call).await?, Answer::MetaBeat)
     }
 
     async fn report_reads(&self, report: ReadReport) -> Result<()> {
@@ -450,12 +423,9 @@ impl<T: Transport> MetadataClient for Client<T> {
         expect!(&call, self.ask_root(&call).await?, Answer::GatewayBeat)
     }
 
-    async fn retention(&self) -> Result<Option<Retention>> {
-        let since = Call::Retention.since();
-        if self.level(since, &mut self.effort()).await? < since {
-            return Ok(None);
-        }
-        self.ask_retention().await.map(Some)
+    async fn retention(&self) -> Result<Retention> {
+        let call = Call::Retention;
+        expect!(&call, self.ask_root(&call).await?, Answer::Retention)
     }
 
     async fn report_demand(&self, report: DemandReport) -> Result<Allotments> {
@@ -489,9 +459,6 @@ impl<T: Transport> MetadataClient for Client<T> {
     }
 
     async fn clocks(&self, of: Option<&[EnclosureId]>) -> Result<ClockReadings> {
-        if self.level(Level::FOURTH, &mut self.effort()).await? < Level::FOURTH {
-            return Ok(ClockReadings::new());
-        }
         let clock = &self.env.clock;
         let ask = |replica| async move {
             let limit = self.settings.attempt;
@@ -510,12 +477,9 @@ impl<T: Transport> MetadataClient for Client<T> {
         Ok(readings)
     }
 
-    async fn agreed_ms(&self) -> Result<Option<u64>> {
-        if self.level(Level::FOURTH, &mut self.effort()).await? < Level::FOURTH {
-            return Ok(None);
-        }
+    async fn agreed_ms(&self) -> Result<u64> {
         let call = Call::AgreedTime;
-        expect!(&call, self.ask_root(&call).await?, Answer::AgreedTime).map(Some)
+        expect!(&call, self.ask_root(&call).await?, Answer::AgreedTime)
     }
 
     async fn export(&self, query: ExportQuery) -> Result<ExportPart> {
@@ -536,9 +500,6 @@ impl<T: Transport> MetadataClient for Client<T> {
     }
 
     async fn loading(&self) -> Result<Option<Loading>> {
-        if self.level(Level::THIRD, &mut self.effort()).await? < Level::THIRD {
-            return Ok(None);
-        }
         let call = Call::Loading;
         expect!(&call, self.ask_root(&call).await?, Answer::Loading)
     }
@@ -570,9 +531,6 @@ impl<T: Transport> MetadataClient for Client<T> {
 
     async fn dead_volumes(&self, partition: PartitionId) -> Result<DueVolumes> {
         let (call, mut effort) = (Call::DeadVolumes { partition }, self.effort());
-        if self.level(call.since(), &mut effort).await? < call.since() {
-            return Ok(DueVolumes::Any);
-        }
         let answer = self.perform(&call, &mut effort).await?;
         expect!(&call, answer, Answer::DeadVolumes)
     }

@@ -7,10 +7,9 @@ use enfilade_placement::{BucketId, PartitionId};
 
 use super::retry::{Client, RetryState, Transport, unexpected};
 use crate::api::Result;
-use crate::api::each_reference;
 use crate::api::error::MetadataError;
 use crate::api::key::ObjectKey;
-use crate::api::level::{Level, LevelError};
+use crate::api::level::Level;
 use crate::api::query::PAGE_MAX;
 use crate::api::record::Blob;
 use crate::call::{Answer, Call};
@@ -30,16 +29,11 @@ impl<T: Transport> Client<T> {
         if since == Level::FIRST {
             return Ok(());
         }
-        let cluster = self.level(since, effort).await?;
-        if cluster >= since {
-            return Ok(());
-        }
-        let error = LevelError::TooEarly {
-            what: "this feature",
-            since,
-            cluster,
-        };
-        Err(MetadataError::Invalid(error.to_string()))
+        let allowed = self
+            .level(since, effort)
+            .await?
+            .allows("this feature", since);
+        allowed.map_err(|error| MetadataError::Invalid(error.to_string()))
     }
 
     /// Implements [`crate::api::MetadataClient::references`].
@@ -47,9 +41,6 @@ impl<T: Transport> Client<T> {
         &self,
         blobs: &[(ObjectKey, BlobId)],
     ) -> Result<Vec<Option<Blob>>> {
-        if blobs.is_empty() || self.level(Level::THIRD, &mut self.effort()).await? < Level::THIRD {
-            return each_reference(self, blobs).await;
-        }
         let mut buckets = BTreeMap::<BucketId, (Vec<usize>, Vec<(String, BlobId)>)>::new();
         for (index, (at, blob)) in blobs.iter().enumerate() {
             let (indices, entries) = buckets.entry(at.bucket).or_default();
@@ -75,8 +66,7 @@ impl<T: Transport> Client<T> {
         Ok(all)
     }
 
-    /// Looks up a value for each entry, with one request per partition and page. At level 1 all
-    /// values are the default.
+    /// Looks up a value for each entry, with one request per partition and page.
     pub(super) async fn look_up<E: Clone + Sync, V: Clone + Default + Send>(
         &self,
         bucket: BucketId,
@@ -86,7 +76,7 @@ impl<T: Transport> Client<T> {
     ) -> Result<Vec<V>> {
         let mut effort = self.effort();
         let mut values = vec![V::default(); entries.len()];
-        if entries.is_empty() || self.level(Level::SECOND, &mut effort).await? < Level::SECOND {
+        if entries.is_empty() {
             return Ok(values);
         }
         'routes: loop {

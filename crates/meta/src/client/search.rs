@@ -6,7 +6,6 @@ use futures::{StreamExt, stream};
 use super::retry::{Client, RetryState, Transport, unexpected};
 use crate::api::Result;
 use crate::api::error::MetadataError;
-use crate::api::level::Level;
 use crate::api::search::{SearchPage, SearchQuery};
 use crate::call::{Answer, Call, WorkAnswer, WorkCall};
 
@@ -21,7 +20,6 @@ impl<T: Transport> Client<T> {
     /// vain. Once it ends, the following ones are asked at once.
     pub(super) async fn search_partitions(&self, query: SearchQuery) -> Result<SearchPage> {
         let mut effort = self.effort();
-        self.require(Level::SECOND, &mut effort).await?;
         let (from, end) = query.span();
         if end.as_deref().is_some_and(|end| from.as_bytes() >= end) {
             return Ok(SearchPage::default());

@@ -9,7 +9,6 @@ use super::retry::{Client, Transport, unexpected};
 use crate::api::Result;
 use crate::api::error::MetadataError;
 use crate::api::key::RowPrefix;
-use crate::api::level::Level;
 use crate::api::query::Usage;
 use crate::api::root::Partition;
 use crate::call::{Answer, Call};
@@ -51,7 +50,6 @@ impl<T: Transport> Client<T> {
             return Ok(BTreeMap::new());
         }
         let mut effort = self.effort();
-        self.require(Level::SECOND, &mut effort).await?;
         loop {
             let partitions = self.view(&mut effort).await?.covering(&[], None);
             match self.sum_over(partitions, buckets).await {

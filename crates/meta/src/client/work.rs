@@ -13,7 +13,6 @@ use crate::api::error::MetadataError;
 use crate::api::extension::OwnedBy;
 use crate::api::journal::JournalOp;
 use crate::api::key::RowPrefix;
-use crate::api::level::Level;
 use crate::api::pending::{PendingAnswer, PendingCall};
 use crate::api::query::ListedUpload;
 use crate::api::search::{SearchPage, SearchQuery};
@@ -40,10 +39,8 @@ macro_rules! ask {
 }
 
 impl<T: Transport> Client<T> {
-    /// Checks the cluster's level, and that the partition exists: it may be newer than the cached
-    /// routes.
+    /// Checks that the partition exists: it may be newer than the cached routes.
     async fn reach(&self, partition: PartitionId, effort: &mut RetryState) -> Result<()> {
-        self.require(Level::SECOND, effort).await?;
         if self.view(effort).await?.partitions.contains_key(&partition) {
             return Ok(());
         }
@@ -73,9 +70,6 @@ fn is_gapless(all: &[WorkStatus]) -> bool {
 impl<T: Transport> WorkClient for Client<T> {
     async fn status(&self) -> Result<Vec<WorkStatus>> {
         let mut effort = self.effort();
-        if self.level(Level::SECOND, &mut effort).await? < Level::SECOND {
-            return Ok(Vec::new());
-        }
         loop {
             let view = self.view(&mut effort).await?;
             let partitions: Vec<PartitionId> = view.partitions.keys().copied().collect();
@@ -93,7 +87,7 @@ impl<T: Transport> WorkClient for Client<T> {
 
     async fn queues_hash(&self) -> Result<Option<u64>> {
         Ok(match self.pending(PendingCall::Queues).await? {
-            Some(PendingAnswer::Queues(hash)) => hash,
+            PendingAnswer::Queues(hash) => hash,
             _ => None,
         })
     }

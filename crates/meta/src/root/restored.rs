@@ -184,14 +184,13 @@ impl RootRestorer {
         self.end_with(partitions)
     }
 
-    /// Like [`Self::end`], but leaves the partitions to the nodes, which needs level 3.
+    /// Like [`Self::end`], but leaves the partitions to the nodes.
     pub fn end_for_nodes(
         mut self,
         folder: Option<String>,
         until_ms: u64,
     ) -> Result<Vec<RowWrite>, RestoreError> {
-        let head = self.head.as_mut().ok_or(RestoreError::Empty)?;
-        head.level = head.level.max(Level::THIRD);
+        let head = self.head.as_ref().ok_or(RestoreError::Empty)?;
         let loading = Loading {
             folder,
             incarnation: head.incarnation,
@@ -222,6 +221,8 @@ impl RootRestorer {
         next.intent = change.get().saturating_add(1);
         let replicas = vec![self.life.replica];
         head.revision += 1;
+        // No process of an older release takes part in the new incarnation.
+        head.level = head.level.max(Level::FLOOR);
         head.incarnation = self.life.incarnation;
         head.sealed_volumes = self.sealed;
         head.ledger_rows = 0;

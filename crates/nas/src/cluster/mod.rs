@@ -180,10 +180,10 @@ impl Cluster {
         self.bucket.post("search", &body)
     }
 
-    /// The time by which data may be erased (PROTOCOLS 3). Below level 4, it is this host's.
+    /// The time by which data may be erased (PROTOCOLS 3).
     pub(crate) fn agreed_ms(&self) -> Result<u64> {
         let agreed_ms = self.call::<Value>("backup", json!({}))?["agreed_ms"].as_u64();
-        Ok(agreed_ms.unwrap_or_else(|| self.clock.now_ms()))
+        agreed_ms.context("the cluster did not tell its time")
     }
 
     /// Waits until a metadata backup covers what existed at `stored_ms`, and asks for one if

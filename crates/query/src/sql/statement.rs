@@ -160,10 +160,6 @@ pub(super) struct Remarks {
     pub(super) clauses: Vec<Clause>,
     /// The columns of each division that drops its remainder if those columns are integers.
     pub(super) divisions: Vec<Vec<usize>>,
-    /// Whether it has a size unit, `ILIKE` or the function `DATE`.
-    pub(super) is_extended: bool,
-    /// Whether it has a size unit that does not end in `B`.
-    pub(super) has_informal_unit: bool,
 }
 
 impl Predicate {
@@ -192,16 +188,6 @@ impl Predicate {
     pub fn truncates(&self, is_integer: &dyn Fn(usize) -> bool) -> bool {
         let mut divisions = self.remarks.divisions.iter();
         divisions.any(|columns| columns.iter().copied().all(is_integer))
-    }
-
-    /// Whether it has a size unit, `ILIKE` or the function `DATE`, which earlier releases refuse.
-    pub fn is_extended(&self) -> bool {
-        self.remarks.is_extended
-    }
-
-    /// Whether it has a size unit such as `G`, `Gi` or `bytes`, which earlier releases refuse.
-    pub fn has_informal_unit(&self) -> bool {
-        self.remarks.has_informal_unit
     }
 
     /// Whether the condition is true, rather than false or unknown.

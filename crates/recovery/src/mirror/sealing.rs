@@ -5,8 +5,6 @@ use std::sync::LazyLock;
 use anyhow::{Context as _, Result};
 use enfilade_crypto::{DataKey, KeyId};
 use enfilade_meta::api::document::{DocumentEdit, DocumentKey, Documents};
-use enfilade_meta::api::level::Level;
-use enfilade_meta::api::root::RootView;
 use enfilade_meta::backup::changes::SEALED;
 
 use crate::Services;
@@ -18,9 +16,8 @@ const KIND: &str = "backup-tier-sealed";
 static OVERHEAD: LazyLock<u64> =
     LazyLock::new(|| DataKey::from_bytes([0; 32]).seal(&[], &[]).len() as u64);
 
-pub(super) fn from_now_on(view: &RootView) -> Option<DocumentEdit> {
-    let edit = DocumentEdit::put(DocumentKey::cluster(KIND, ""), String::new());
-    (Level::new(view.level) >= Level::FOURTH).then_some(edit)
+pub(super) fn from_now_on() -> DocumentEdit {
+    DocumentEdit::put(DocumentKey::cluster(KIND, ""), String::new())
 }
 
 /// Whether the tier is sealed with or without an export.
@@ -34,13 +31,8 @@ pub fn is_unrecoverable(documents: &Documents, exported: Option<KeyId>) -> bool 
 }
 
 /// The newest exported key. Without one, a tier from before level 4 stays in plaintext.
-pub(super) fn key(
-    services: &Services,
-    view: &RootView,
-    documents: &Documents,
-) -> Result<Option<DataKey>> {
+pub(super) fn key(services: &Services, documents: &Documents) -> Result<Option<DataKey>> {
     let id = match services.exported_key {
-        _ if Level::new(view.level) < Level::FOURTH => return Ok(None),
         Some(exported) => exported,
         None if is_sealed(documents) => services
             .keyring

@@ -7,7 +7,6 @@ use bytes::Bytes;
 use enfilade_meta::api::command::{KeyOp, KeyReply, Refusal, Versioning};
 use enfilade_meta::api::extension::Amendment;
 use enfilade_meta::api::key::{KEY_LEN_MAX, ObjectKey};
-use enfilade_meta::api::level::Level;
 use enfilade_meta::api::query::FetchedObject;
 use enfilade_meta::api::record::{ObjectRecord, VersionId, VersionKind};
 use enfilade_meta::api::root::{Bucket, RootView};
@@ -97,31 +96,6 @@ impl Backend {
         self.view.refresh().await.map_err(errors::metadata)
     }
 
-    /// Whether the cluster's level allows documents, extensions and amendments.
-    pub(crate) fn is_level_2(&self) -> bool {
-        Level::new(self.view.root().level) >= Level::SECOND
-    }
-
-    /// Rejects a feature that older releases could not read. `feature` starts the message.
-    ///
-    /// # Errors
-    /// `NotImplemented` while the cluster is at level 1.
-    pub(crate) fn require_level_2(&self, feature: &'static str) -> S3Result<()> {
-        if self.is_level_2() {
-            return Ok(());
-        }
-        let text = format!(
-            "{feature} requires cluster level 2. Upgrade all processes, then run \
-             `enfilade upgrade finish`"
-        );
-        Err(errors::error(S3ErrorCode::NotImplemented, text))
-    }
-
-    /// Whether the cluster's level allows the words of new policies, and packed session tokens.
-    pub(crate) fn is_level_3(&self) -> bool {
-        Level::new(self.view.root().level) >= Level::THIRD
-    }
-
     /// Rejects writes while the cluster recovers from a restore (PROTOCOLS 9). No volume would
     /// accept them, but the data path would only find that out after a timeout.
     ///
@@ -159,7 +133,6 @@ impl Backend {
         for _ in 0..AMENDMENTS_MAX {
             let record = self.found(&at, version, context.operation).await?.record;
             let change = replica::dated(self, context, key, &record, change(&record)?)?;
-            self.require_level_2("Changing a stored object")?;
             let op = self.amendment(&record, change.clone());
             let change = match context.operation.method {
                 "DELETE" => Change::Untagged(&record, &change),

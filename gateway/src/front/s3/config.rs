@@ -50,7 +50,7 @@ impl Backend {
     /// Stores or replaces a configuration of the request's bucket.
     ///
     /// # Errors
-    /// 501 below cluster level 2; see also [`Self::propose`].
+    /// As for [`Self::propose`].
     pub(crate) async fn put_config(
         &self,
         context: &RequestContext,
@@ -80,7 +80,6 @@ impl Backend {
         context: &RequestContext,
         edit: DocumentEdit,
     ) -> S3Result<()> {
-        self.require_level_2("Changing this bucket configuration")?;
         let command = RootCommand::EditDocuments {
             edits: vec![edit],
             expected: None,

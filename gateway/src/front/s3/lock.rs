@@ -44,7 +44,6 @@ async fn check_enabled(backend: &Backend, bucket: &Bucket) -> S3Result<()> {
     if backend.config::<Configuration>(bucket)?.is_some() {
         return Ok(());
     }
-    backend.require_level_2("Object lock")?;
     let latest = backend.latest_config::<Configuration>(bucket).await?;
     latest.map(|_| ()).ok_or_else(not_enabled)
 }
@@ -69,7 +68,7 @@ fn retention_of_body(xml: &[u8], now_ms: u64) -> S3Result<Option<Retention>> {
 ///
 /// # Errors
 /// 400 for invalid headers or a bucket without object lock; `AccessDenied` without
-/// `s3:PutObjectRetention` or `s3:PutObjectLegalHold`; 501 below cluster level 2.
+/// `s3:PutObjectRetention` or `s3:PutObjectLegalHold`.
 pub(crate) fn of_request(
     backend: &Backend,
     context: &RequestContext,
@@ -92,9 +91,7 @@ pub(crate) fn of_request(
             legal_hold,
         }),
         None if retention.is_none() && !legal_hold => Ok(Lock::default()),
-        None => backend
-            .require_level_2("Object lock")
-            .and(Err(not_enabled())),
+        None => Err(not_enabled()),
     }
 }
 

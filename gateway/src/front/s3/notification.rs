@@ -36,7 +36,6 @@ pub(crate) async fn put(
     let subscriptions = Subscriptions::of_xml(&body)?;
     let webhooks = subscriptions.webhooks();
     if !webhooks.is_empty() {
-        backend.require_level_2("Event notification")?;
         backend.root().await?;
         let stored = backend.config::<Subscriptions>(bucket).ok().flatten();
         let subscribed = stored.as_ref().map(|stored| stored.webhooks());
@@ -47,7 +46,7 @@ pub(crate) async fn put(
         }
         (backend.require_remotes(RemoteKind::Webhook, &webhooks)).await?;
         backend.put_config(context, kind, body.into()).await?;
-    } else if backend.is_level_2() {
+    } else {
         backend.delete_config(context, kind).await?;
     }
     Ok(S3Response::new(Default::default()))

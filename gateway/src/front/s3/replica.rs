@@ -11,14 +11,13 @@ use s3s::S3Result;
 
 use crate::front::request::RequestContext;
 use crate::front::s3::{Backend, errors};
-use crate::store::replication::is_level_3;
 use crate::store::replication::origin::{self, TAGGED, time_of};
 
 /// The origin that a request names, if the caller may perform the replication `action`. Without
 /// that check, any writer could exempt its objects from replication.
 ///
 /// # Errors
-/// `AccessDenied`; 400 for a malformed origin or the bucket's own; 501 below cluster level 2.
+/// `AccessDenied`; 400 for a malformed origin or the bucket's own.
 pub(crate) fn of_request(
     backend: &Backend,
     context: &RequestContext,
@@ -30,7 +29,6 @@ pub(crate) fn of_request(
     };
     let bucket = context.bucket()?;
     context.authorize(backend, action, bucket, Some(key), None, None)?;
-    backend.require_level_2("Receiving replicas")?;
     let malformed = || errors::invalid_argument(format!("{} is malformed", origin::HEADER));
     let origin = origin::parse(value).ok_or_else(malformed)?;
     let may_return = context.extras.headers.contains_key(origin::RETURN);
@@ -63,11 +61,8 @@ pub(crate) async fn admit(
             return Err(errors::precondition_failed());
         }
         let reorder = context.extras.headers.get(origin::REORDER);
-        let may_cover = reorder.is_some_and(|value| match origin::parse(value) {
-            Some(newest) => origin::restores(&newest, &stored),
-            // Version 2 does not name the version that it sends again.
-            None => stored.cluster == incoming.cluster,
-        });
+        let newest = reorder.and_then(origin::parse);
+        let may_cover = newest.is_some_and(|newest| origin::restores(&newest, &stored));
         // Stamps repeat after a return to a snapshot, so times decide against a returning version.
         let is_rewritten = current.extensions().replica().is_none()
             && stored.cluster == incoming.cluster
@@ -100,10 +95,8 @@ pub(crate) fn add_original(
     record: &ObjectRecord,
     headers: &mut HeaderMap,
 ) {
-    if is_level_3(backend) {
-        let changed_ms = record.extensions().tagged_ms().unwrap_or(0);
-        headers.insert(TAGGED, changed_ms.into());
-    }
+    let changed_ms = record.extensions().tagged_ms().unwrap_or(0);
+    headers.insert(TAGGED, changed_ms.into());
     if record.extensions().replica().is_none()
         && let Some(value) =
             origin::to_header(&origin::of(&origin::source(backend, bucket), record))
@@ -131,17 +124,17 @@ pub(crate) fn add_headers(record: &ObjectRecord, headers: &mut HeaderMap) {
     headers.insert("x-amz-replication-status", HeaderValue::from_static(status));
 }
 
-/// The time of the tags in a request of replication, if this cluster can store it.
+/// The time of the tags in a request of replication.
 ///
 /// # Errors
 /// 400 if it is malformed.
-pub(crate) fn tagged_ms(backend: &Backend, context: &RequestContext) -> S3Result<Option<u64>> {
+pub(crate) fn tagged_ms(context: &RequestContext) -> S3Result<Option<u64>> {
     let headers = &context.extras.headers;
     let changed_ms = time_of(headers);
     if changed_ms.is_none() && headers.contains_key(TAGGED) {
         return Err(errors::invalid_argument(format!("{TAGGED} is malformed")));
     }
-    Ok(changed_ms.filter(|_| is_level_3(backend)))
+    Ok(changed_ms)
 }
 
 /// Dates a request's change to the tags of `record`. Other changes stay as they are.
@@ -164,10 +157,10 @@ pub(crate) fn dated(
         && context.allows(backend, "s3:ReplicateTags", bucket, Some(key), None, None);
     let now_ms = backend.env.clock.wall_ms();
     let changed_ms = match (is_replication, stored_ms) {
-        (true, _) => tagged_ms(backend, context)?,
+        (true, _) => tagged_ms(context)?,
         // A client's change follows the one that it replaces, whatever the clocks say.
         (false, Some(stored_ms)) => Some(now_ms.max(stored_ms.saturating_add(1))),
-        (false, None) => is_level_3(backend).then_some(now_ms),
+        (false, None) => Some(now_ms),
     };
     let stored = (stored_ms, &record.attributes.tags);
     match changed_ms {
@@ -176,8 +169,8 @@ pub(crate) fn dated(
         }
         Some(changed_ms) => Ok(Amendment::DatedTags { tags, changed_ms }),
         None if stored_ms.is_some() => Err(errors::invalid_request(
-            "The destination has changed the tags, and the source does not date its own. Raise \
-             the source to cluster level 3, and put the tags again",
+            "The destination has changed the tags, and the source does not date its own. Upgrade \
+             the source, and put the tags again",
         )),
         None => Ok(Amendment::Tags(tags)),
     }

@@ -40,7 +40,6 @@ pub(crate) async fn put(
     _input: PutBucketReplicationInput,
 ) -> S3Result<S3Response<PutBucketReplicationOutput>> {
     let (bucket, body) = (context.bucket()?, &context.extras.body);
-    backend.require_level_2("Replication")?;
     let rules = Rules::of_xml(body)?;
     backend.root().await?;
     let stored = backend.config::<Rules>(bucket).ok().flatten();
@@ -80,8 +79,6 @@ pub(crate) async fn delete(
     context: &RequestContext,
     _input: DeleteBucketReplicationInput,
 ) -> S3Result<S3Response<DeleteBucketReplicationOutput>> {
-    if backend.is_level_2() {
-        backend.delete_config(context, Rules::KIND).await?;
-    }
+    backend.delete_config(context, Rules::KIND).await?;
     Ok(S3Response::new(Default::default()))
 }

@@ -92,7 +92,7 @@ pub(crate) fn parse_header(headers: &HeaderMap) -> S3Result<Tags> {
 /// The tags that a request gives a new object.
 ///
 /// # Errors
-/// `InvalidTag`; `AccessDenied` without `s3:PutObjectTagging`; 501 below cluster level 2.
+/// `InvalidTag`; `AccessDenied` without `s3:PutObjectTagging`.
 pub(crate) fn of_request(
     backend: &Backend,
     context: &RequestContext,
@@ -109,7 +109,6 @@ pub(crate) fn of_request(
             None,
             None,
         )?;
-        backend.require_level_2("Object tagging")?;
     }
     Ok(tags)
 }

@@ -215,7 +215,6 @@ impl StsRequest<'_> {
     }
 
     fn issue(&self, source: SessionSource, role: Option<AssumedRole>, duration: i64) -> Outcome {
-        self.backend.require_level_2("temporary credentials")?;
         let now = self.now();
         let key_expires_s = match &source {
             SessionSource::User { access_key, .. } => {
@@ -231,12 +230,9 @@ impl StsRequest<'_> {
             expires_s: (now + duration).min(key_expires_s.unwrap_or(i64::MAX)),
             source,
             role,
-            policy: self.parameters.policy(self.backend.view.root().level)?,
+            policy: self.parameters.policy()?,
         };
-        let token = self
-            .backend
-            .identities
-            .seal(&session, self.backend.is_level_3());
+        let token = self.backend.identities.seal(&session);
         let token = token.map_err(|error| {
             errors::unavailable(format!("Cannot issue temporary credentials: {error}"))
         })?;
@@ -280,7 +276,6 @@ impl StsRequest<'_> {
     }
 
     fn directory(&self) -> Result<Arc<Directory>, StsError> {
-        self.backend.require_level_2("roles")?;
         let documents = self.backend.view.documents();
         Ok(self.backend.identities.directory(&documents))
     }

@@ -6,7 +6,6 @@ use std::ops::RangeInclusive;
 use enfilade_iam::{Policy, PolicyKind};
 
 use crate::front::request::Head;
-use crate::front::s3::bucket::policy::check_level;
 use crate::front::sts::response::StsError;
 
 /// The longest session policy in characters, without its white space, as in AWS.
@@ -85,7 +84,7 @@ impl Parameters {
     }
 
     /// `Policy`, validated and without white space.
-    pub(super) fn policy(&self, level: u32) -> Result<Option<String>, StsError> {
+    pub(super) fn policy(&self) -> Result<Option<String>, StsError> {
         let Some(text) = self.get("Policy") else {
             return Ok(None);
         };
@@ -96,8 +95,7 @@ impl Parameters {
             )
         };
         let policy = Policy::parse(text, PolicyKind::Identity);
-        let policy = policy.map_err(|error| malformed(error.to_string()))?;
-        check_level(&policy, level).map_err(malformed)?;
+        policy.map_err(|error| malformed(error.to_string()))?;
         let json = serde_json::from_str::<serde_json::Value>(text.trim_start_matches('\u{feff}'));
         let compact = json
             .map_err(|error| malformed(error.to_string()))?

@@ -10,7 +10,6 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use enfilade_meta::api::key::ObjectKey;
-use enfilade_meta::api::level::Level;
 use enfilade_query::select::{Filtered, Request};
 use enfilade_storage_node::api::filter::is_acceptable;
 use tokio_util::task::AbortOnDropHandle;
@@ -68,7 +67,7 @@ impl FilteredRead {
         query: Request,
         range: Range<u64>,
     ) -> Option<Self> {
-        if Level::new(inner.view.root().level) < Level::SECOND || !is_acceptable(&query) {
+        if !is_acceptable(&query) {
             return None;
         }
         let rounds = Arc::new(Rounds::new(Arc::clone(&inner), at.clone(), query));

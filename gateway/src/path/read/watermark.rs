@@ -9,7 +9,6 @@ use std::time::Duration;
 use enfilade_meta::api::MetadataClient;
 use enfilade_meta::api::heartbeat::GatewayHeartbeat;
 use enfilade_meta::api::key::ObjectKey;
-use enfilade_meta::api::level::Level;
 use enfilade_meta::api::reads::{DataId, ReadReport};
 use enfilade_meta::api::record::{Blob, Content};
 use enfilade_meta::env::Env;
@@ -155,11 +154,7 @@ pub(crate) fn report(
                     oldest_read: None,
                 };
                 let report = reads.report(beat, env.clock.now());
-                let sent = match Level::new(root.level) >= Level::THIRD {
-                    true => metadata.report_reads(report).await,
-                    false => metadata.gateway_beat(report.beat).await,
-                };
-                if let Err(error) = sent {
+                if let Err(error) = metadata.report_reads(report).await {
                     tracing::debug!(%error, "failed to report the read watermark");
                 }
             }

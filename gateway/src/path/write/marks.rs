@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use enfilade_meta::api::level::Level;
 use enfilade_meta::api::record::{Blob, Place};
 use enfilade_meta::api::root::RootView;
 use enfilade_meta::env::Env;
@@ -91,9 +90,6 @@ impl Marks {
             let waiting = self.oldest();
             env.clock.sleep(LINGER).await;
             let root = view.root();
-            if Level::new(root.level) < Level::FOURTH {
-                continue;
-            }
             let mut lingering = self.oldest();
             lingering.retain(|oldest| waiting.binary_search(oldest).is_ok());
             let volumes = lingering.iter().filter_map(|(id, _)| root.volumes.get(id));

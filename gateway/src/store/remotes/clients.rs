@@ -282,10 +282,8 @@ impl Remotes {
     ) -> Result<bool, RemoteError> {
         let (tier, root) = (&*entry.remote, self.view.root());
         let us = identity(&root, &self.view.documents());
-        match Progress::of(self.metadata.as_ref(), &root, (tier, store), &us) {
-            Some(progress) => entry.progress.is_behind(&progress, &self.env, period).await,
-            None => Ok(false),
-        }
+        let progress = Progress::of(self.metadata.as_ref(), tier, store, &us);
+        entry.progress.is_behind(&progress, &self.env, period).await
     }
 
     /// Whether the cached document of a tier names this cluster as its owner.

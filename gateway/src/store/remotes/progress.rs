@@ -12,8 +12,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use enfilade_meta::api::MetadataClient;
 use enfilade_meta::api::document::{DocumentEdit, DocumentKey, DocumentQuery};
-use enfilade_meta::api::level::Level;
-use enfilade_meta::api::root::{RootCommand, RootView};
+use enfilade_meta::api::root::RootCommand;
 use enfilade_meta::env::Env;
 use enfilade_placement::RequestId;
 use enfilade_remote::{PROGRESS, RemoteError, TierStore};
@@ -71,21 +70,21 @@ pub struct Progress<'a> {
 }
 
 impl<'a> Progress<'a> {
-    /// The count that `owner` keeps for a tier. There is none below level 4.
+    /// The count that `owner` keeps for a tier.
     pub fn of(
         metadata: &'a dyn MetadataClient,
-        root: &RootView,
-        (tier, store): (&Remote, &'a TierStore),
+        tier: &Remote,
+        store: &'a TierStore,
         owner: &'a str,
-    ) -> Option<Self> {
+    ) -> Self {
         // Named after the marker, so that it outlasts a removal of the tier.
         let key = DocumentKey::cluster("tier-progress", &format!("{:016x}", tier.marker));
-        (Level::new(root.level) >= Level::FOURTH).then_some(Self {
+        Self {
             metadata,
             store,
             key,
             owner,
-        })
+        }
     }
 
     /// Whether a later state of this cluster has used the tier.

@@ -9,7 +9,6 @@ use bytes::Bytes;
 use enfilade_meta::api::command::Versioning;
 use enfilade_meta::api::extension::ReplicaOrigin;
 use enfilade_meta::api::key::ObjectKey;
-use enfilade_meta::api::level::Level;
 use enfilade_meta::api::record::{ObjectRecord, VersionId};
 use enfilade_meta::api::residency::RemoteId;
 use enfilade_meta::api::root::Bucket;
@@ -96,19 +95,7 @@ pub(crate) enum Intent {
     Verify = 7,
 }
 
-pub(crate) fn is_level_3(store: &Store) -> bool {
-    Level::new(store.view.root().level) >= Level::THIRD
-}
-
 impl Intent {
-    /// [`Self::Verify`], if the cluster's level allows it.
-    pub(crate) fn verify(store: &Store) -> Self {
-        match is_level_3(store) {
-            true => Self::Verify,
-            false => Self::Compare,
-        }
-    }
-
     pub(crate) fn message(self, remote: RemoteId, removal: Option<&Removal>) -> Message {
         let mut body = vec![self as u8];
         body.extend(removal.map(Removal::to_text).unwrap_or_default().bytes());
@@ -169,8 +156,7 @@ pub(crate) async fn deletion(
             removal,
         });
     };
-    let describes =
-        is_permanent && rules.0.iter().any(|rule| rule.permanent_deletes) && is_level_3(store);
+    let describes = is_permanent && rules.0.iter().any(|rule| rule.permanent_deletes);
     let mut found = None;
     if describes || origin.is_some() {
         let at = ObjectKey::new(bucket.id, key);
@@ -201,7 +187,7 @@ pub(crate) fn messages(
     let (intent, tags, applies): (_, _, fn(&Rule) -> bool) = match change {
         Replicated::Object(tags) => (Intent::Written, tags, |_| true),
         Replicated::Tags(tags) => (Intent::Compare, tags, |_| true),
-        Replicated::Lock(tags) => (Intent::verify(store), tags, |_| true),
+        Replicated::Lock(tags) => (Intent::Verify, tags, |_| true),
         Replicated::Marker => (Intent::Written, &untagged, |rule| rule.delete_markers),
         Replicated::VersionDeleted(_) => {
             (Intent::VersionDeleted, &untagged, |r| r.permanent_deletes)

@@ -1,7 +1,6 @@
 //! The age at which inline objects move into volumes.
 
 use enfilade_meta::api::document::{DocumentEdit, DocumentKey, Documents};
-use enfilade_meta::api::level::Level;
 use enfilade_meta::api::root::RootView;
 
 /// The age in days at which inline objects move, unless an operator has set another.
@@ -33,7 +32,7 @@ pub fn set_cold_days(days: Option<u32>) -> Option<DocumentEdit> {
 
 /// Whether the standing job can have work. It has none while all buckets are too young.
 pub(crate) fn is_scheduled(root: &RootView, documents: &Documents, now_ms: u64) -> bool {
-    let Some(days) = cold_days(documents).filter(|_| root.level >= Level::SECOND.get()) else {
+    let Some(days) = cold_days(documents) else {
         return false;
     };
     let cutoff_ms = cutoff_ms(documents, days, now_ms);

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use enfilade_meta::api::document::{DocumentEdit, DocumentKey, Documents};
 use enfilade_meta::api::key::KEY_LEN_MAX;
-use enfilade_meta::api::level::Level;
 use enfilade_meta::api::record::{ObjectRecord, VersionKind};
 use enfilade_meta::api::residency::RemoteId;
 use enfilade_meta::api::root::Bucket;
@@ -214,11 +213,6 @@ impl Store {
         let mut policy = stored.as_deref().cloned().unwrap_or_default();
         let recorded = self.config::<DataTiers>(bucket)?;
         let mut tiers = recorded.map(|it| it.0.clone()).unwrap_or_default();
-        // Nothing is recorded below level 4, so the rules must tell.
-        if Level::new(self.view.root().level) < Level::FOURTH {
-            let rules = policy.rules.values();
-            tiers.extend(rules.flat_map(|rule| rule.tier.iter().chain(&rule.copies)));
-        }
         tiers.retain(|tier| self.remotes.get(*tier).is_some_and(|it| !it.removing));
         nas::protect_namespace(&mut policy, &tiers);
         Ok(Some(Arc::new(policy)))

@@ -11,7 +11,6 @@ pub(crate) mod shared;
 mod source;
 pub(crate) mod transfers;
 
-use enfilade_meta::api::level::Level;
 use enfilade_meta::api::record::ObjectRecord;
 use enfilade_meta::api::residency::RemoteId;
 use enfilade_remote::RemoteError;
@@ -63,18 +62,13 @@ pub(crate) fn is_ours(store: &Store, tier: RemoteId, name: &str) -> bool {
         && remote.is_owned(&root, &store.view.documents())
 }
 
-/// Whether new copies of small versions on a tier are members of packs.
-pub(crate) fn takes_packs(store: &Store, tier: &Remote) -> bool {
-    tier.is_cloud() && Level::new(store.view.root().level) >= Level::THIRD
-}
-
-/// Whether a new copy of a version is such a member. Many parts would make its manifest too long,
+/// Whether a new copy of a version is a member of a pack. Many parts would make its manifest too long,
 /// and a NAS volume's catalog must stay online.
-pub(crate) fn is_packed(store: &Store, tier: &Remote, key: &str, record: &ObjectRecord) -> bool {
+pub(crate) fn is_packed(tier: &Remote, key: &str, record: &ObjectRecord) -> bool {
     record.stored_len() < pack::PACKED_MAX
         && record.parts.len() <= 100
         && !super::nas::is_namespace(key)
-        && takes_packs(store, tier)
+        && tier.is_cloud()
 }
 
 /// Whether a version has data only on tiers with an offline class.

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use enfilade_meta::api::key::ObjectKey;
-use enfilade_meta::api::level::Level;
 use enfilade_meta::api::root::Bucket;
 use enfilade_meta::api::work::{Item, OutboxEntry, Queue, ScannedVersion, TaskOp};
 use enfilade_placement::BucketId;
@@ -103,8 +102,7 @@ impl Drainer {
         };
         let retries = self.0 == Queue::ExtractionRetries;
         // An entry that is set aside costs no write, and is tried less and less often.
-        let stays = retries && Level::new(store.view.root().level) >= Level::THIRD;
-        let result = settle(task, &bucket, (&at, version.stamp), stays).await;
+        let result = settle(task, &bucket, (&at, version.stamp), retries).await;
         if retries && matches!(result, Err(JobError::Failed(_))) {
             store.env.clock.sleep(RETRY_PAUSE).await;
         }

@@ -9,7 +9,6 @@ use bytes::Bytes;
 use enfilade_crypto::DataKey;
 use enfilade_meta::api::document::OBJECT_LOCK;
 use enfilade_meta::api::extension::{Encryption, KeySource};
-use enfilade_meta::api::level::Level;
 use enfilade_meta::api::record::Lock;
 use enfilade_remote::RemoteError;
 use enfilade_remote::s3::{Entry, S3Client};
@@ -114,11 +113,6 @@ pub(super) async fn encryption(
     let Some(source) = managed_source(headers).transpose() else {
         return Ok(None);
     };
-    // An older gateway would take the plaintext of the original for frames.
-    if Level::new(store.view.root().level) < Level::THIRD {
-        losses.push("encryption: it needs cluster level 3; run `enfilade upgrade finish`".into());
-        return Ok(None);
-    }
     let wanted = match source {
         Ok(source) => new_key(store, source).await?,
         Err(error) => Err(error.message),

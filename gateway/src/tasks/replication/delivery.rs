@@ -391,7 +391,7 @@ impl<'a> Delivery<'a> {
         };
         let intent = match is_replica(record) {
             true => Intent::Backfill,
-            false => Intent::verify(self.local.task.store()),
+            false => Intent::Verify,
         };
         self.local.enqueue(record, self.remote.id, intent).await
     }

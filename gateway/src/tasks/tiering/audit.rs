@@ -18,7 +18,6 @@ use tokio::sync::OnceCell;
 
 use super::check::{Check, ChunkState, PackData};
 use super::inventory::{Descriptions, IN_FLIGHT, insist, require_owner};
-use super::locks::lock_time;
 use super::manifest::{BucketDescription, Manifest};
 use super::members::{Reading, Vouchers};
 use super::recover::Follower;
@@ -360,7 +359,7 @@ impl Pass<'_> {
                     tier: self.job.tier,
                     tier_store: &self.tier_store,
                     dry_run: true,
-                    agreed_ms: lock_time(self.task.store()).await?,
+                    agreed_ms: self.task.store().metadata.agreed_ms().await?,
                 };
                 let is_behind = follower.is_behind(subject.bucket, &record, current, &found);
                 let is_inherited = !is_ours(self.task.store(), self.job.tier, subject.name);

@@ -11,7 +11,7 @@ use enfilade_remote::TierStore;
 use futures::TryStreamExt;
 
 use super::inventory::exists;
-use super::locks::{beyond, lock_time, stronger};
+use super::locks::{beyond, stronger};
 use super::manifest::{self, BUCKETS, BucketDescription, Manifest};
 use super::{contended, find_bucket, reload};
 use crate::jobs::JobError;
@@ -165,7 +165,7 @@ pub(crate) async fn sync_manifest(
                 && !is_ours(store, tier, &found.name)
             {
                 // The rest of its lock stays until a recovery adopts it, or a lift removes it.
-                let now_ms = lock_time(store).await?;
+                let now_ms = store.metadata.agreed_ms().await?;
                 let own = &manifest.attributes.lock;
                 let unknown = beyond(&found.attributes.lock, own, now_ms);
                 manifest.attributes.lock = stronger(own, &unknown, now_ms);

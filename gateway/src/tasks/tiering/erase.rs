@@ -6,7 +6,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use enfilade_meta::api::level::Level;
 use enfilade_meta::api::residency::RemoteId;
 use enfilade_remote::{RemoteError, TierStore};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
@@ -27,7 +26,7 @@ pub(super) async fn release(
     tier: RemoteId,
     name: &str,
 ) -> Result<(), JobError> {
-    let Some((pack, slot)) = pack::member(name).filter(|_| shares_tombstones(task)) else {
+    let Some((pack, slot)) = pack::member(name) else {
         let tier_store = task.store().remotes.owned_tier(tier).await?;
         return Ok((tier_store.write(&Component::Tombstone.object(name), Bytes::new())).await?);
     };
@@ -39,10 +38,6 @@ pub(super) async fn release(
     Box::pin(seat.fill(&task.store().env, vec![vec![slot].into()], write)).await
 }
 
-fn shares_tombstones(task: &TaskContext) -> bool {
-    Level::new(task.store().view.root().level) >= Level::FOURTH
-}
-
 async fn write_tombstones(
     task: &TaskContext,
     tier: RemoteId,
@@ -51,7 +46,7 @@ async fn write_tombstones(
 ) -> Result<(), JobError> {
     let own = |slot| Component::Tombstone.object(&pack::member_name(pack, slot));
     let mut objects = Vec::from_iter(slots.iter().map(own));
-    if objects.len() > 1 && shares_tombstones(task) {
+    if objects.len() > 1 {
         objects = vec![pack::shared_tombstone(pack, slots)];
     }
     let write = |object: String| async move {

@@ -107,10 +107,7 @@ pub(super) fn upload(
     key: &str,
     record: &ObjectRecord,
 ) -> Charge {
-    let (len, is_packed) = (
-        record.stored_len(),
-        is_packed(task.store(), tier, key, record),
-    );
+    let (len, is_packed) = (record.stored_len(), is_packed(tier, key, record));
     let chunks = format::chunk_count(len);
     let last = format::chunk_object_len(len, chunks.saturating_sub(1), key);
     let mut up =

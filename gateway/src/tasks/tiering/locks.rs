@@ -19,13 +19,6 @@ use crate::store::tier::format::Component;
 use crate::store::tier::is_ours;
 use crate::store::tier::lift::Lift;
 
-/// The time by which a retention may count as over (PROTOCOLS 3). Below level 4, it is the
-/// gateway's own.
-pub(super) async fn lock_time(store: &Store) -> Result<u64, JobError> {
-    let agreed_ms = store.metadata.agreed_ms().await?;
-    Ok(agreed_ms.unwrap_or_else(|| store.env.clock.wall_ms()))
-}
-
 /// The most entries that one delete adds to a queue: a release and a lift for each of 16 copies.
 const DELETE_ENTRIES_MAX: u32 = 32;
 

@@ -6,7 +6,6 @@
 use enfilade_meta::api::command::{KeyOp, Outcome, Refusal};
 use enfilade_meta::api::extension::{Amendment, Extension, NewContent};
 use enfilade_meta::api::key::ObjectKey;
-use enfilade_meta::api::level::Level;
 use enfilade_meta::api::query::FetchedObject;
 use enfilade_meta::api::record::{ObjectRecord, VersionKind};
 use enfilade_meta::api::residency::{CopyState, RemoteCopy, RemoteId, Restore};
@@ -254,8 +253,7 @@ impl<'a> Version<'a> {
     /// version since keeps its local data.
     async fn place(&self, goal: &Goal, restore: Option<Restore>) -> Result<PlaceOutcome, JobError> {
         let store = self.task.store();
-        // `left` is the tier that the version has left.
-        let (mut visits, mut left, mut changed) = (Visits::default(), None, false);
+        let (mut visits, mut changed) = (Visits::default(), false);
         let (mut goal, mut expiries) = (goal.clone(), None);
         for _ in 0..STEPS_MAX {
             let Some((found, _)) = fetch(store, &self.at, self.stamp).await? else {
@@ -287,24 +285,21 @@ impl<'a> Version<'a> {
                 }
                 Step::DropLocal(class) => {
                     let old = record.residency().class;
-                    left = old.filter(|old| *old != class && !goal.copies.contains(old));
+                    let leaves = old.is_some_and(|old| old != class && !goal.copies.contains(&old));
                     let keep = required.copies;
-                    // Below level 3, only this call remembers to release the copy on that tier.
-                    let level = Level::new(store.view.root().level);
-                    let change = match left.is_some() && level >= Level::THIRD {
+
+                    let change = match leaves {
                         true => Amendment::ChangeTier { class, keep },
-                        false if level >= Level::FOURTH => Amendment::Migrate { class, keep },
-                        false => Amendment::DropLocal { class, keep },
+                        false => Amendment::Migrate { class, keep },
                     };
                     self.amend(record, change).await?
                 }
                 Step::Recall(until_ms) => recall(self, found, until_ms).await?,
                 Step::Keep(restore) => self.amend(record, Amendment::Restore(restore)).await?,
                 Step::Done => {
-                    let superseded = |record: &_, copy: &_| is_superseded(record, copy, left);
                     let mut copies = record.residency().copies.iter();
-                    let any = copies.any(|copy| superseded(record, copy));
-                    changed |= any && self.drop_copies(superseded).await?;
+                    let any = copies.any(|copy| is_superseded(record, copy));
+                    changed |= any && self.drop_copies(is_superseded).await?;
                     return Ok(match visits.barred.or(kept) {
                         Some(reason) => PlaceOutcome::Kept(reason),
                         None if changed => PlaceOutcome::Changed,
@@ -629,15 +624,10 @@ impl<'a> Version<'a> {
     }
 }
 
-/// Whether a copy is on the tier that the version has `left`, or in an adopted bucket that the
-/// version no longer depends on.
-fn is_superseded(record: &ObjectRecord, copy: &RemoteCopy, left: Option<RemoteId>) -> bool {
-    let residency = record.residency();
-    match copy.state {
-        CopyState::Source => record.is_local() || residency.class.is_some(),
-        CopyState::Pending => false,
-        _ => left == Some(copy.remote) && residency.class != left,
-    }
+/// Whether a copy is in an adopted bucket that the version no longer depends on.
+fn is_superseded(record: &ObjectRecord, copy: &RemoteCopy) -> bool {
+    matches!(copy.state, CopyState::Source)
+        && (record.is_local() || record.residency().class.is_some())
 }
 
 pub(super) fn refused(refusal: Refusal) -> JobError {

@@ -16,7 +16,6 @@ use enfilade_meta::api::command::{ImportAs, KeyOp, Refusal, Versioning};
 use enfilade_meta::api::document::{DocumentEdit, DocumentKey, OBJECT_LOCK};
 use enfilade_meta::api::extension::KeySource;
 use enfilade_meta::api::key::{KEY_LEN_MAX, ObjectKey};
-use enfilade_meta::api::level::Level;
 use enfilade_meta::api::residency::{CopyState, RemoteId};
 use enfilade_meta::api::root::{Bucket, RootCommand, RootRefusal};
 use enfilade_meta::api::work::ScanCursor;
@@ -25,13 +24,12 @@ use tokio::sync::Mutex;
 
 pub(super) use self::follow::Follower;
 use super::inventory::{self, Descriptions, ListedCopy, Releases, Verdict};
-use super::locks::lock_time;
 use super::manifest::{BucketDescription, Manifest};
 use super::members::Vouchers;
 use super::{reload, sync_manifest, undone};
 use crate::jobs::{self, DynHandler, Handler, JobError, JobSpec, READ_ONLY, TaskContext};
 use crate::store::tier::format::crc64;
-use crate::store::tier::{is_ours, pack};
+use crate::store::tier::is_ours;
 use crate::store::{Change, Store};
 
 /// The locks that serialize the work on each key: four for every visit in flight.
@@ -75,7 +73,7 @@ impl Handler for Recover {
             descriptions: Descriptions::load(&tier_store).await?,
             tier_store: &tier_store,
             releases,
-            agreed_ms: lock_time(store).await?,
+            agreed_ms: store.metadata.agreed_ms().await?,
             created: Mutex::default(),
             turns: std::array::from_fn(|_| Mutex::default()),
             removed: Default::default(),
@@ -143,13 +141,9 @@ impl Recovery<'_> {
             return Ok(Verdict::Skipped(reason));
         }
         let (name, is_listed) = (&copy.name, copy.has_own_manifest);
-        if pack::member(name).is_some() && Level::new(store.view.root().level) < Level::THIRD {
-            let text = "it is in a pack, which needs level 3; run `enfilade upgrade finish`";
-            return Err(JobError::Failed(text.to_owned()));
-        }
         let manifest = match copy.indexed.as_deref() {
-            Some(indexed) => follow::storable(self.task, indexed.clone()),
-            None => follow::read_manifest(self.task, self.tier_store, name, is_listed).await?,
+            Some(indexed) => indexed.clone(),
+            None => follow::read_manifest(self.tier_store, name, is_listed).await?,
         };
         if !(1..=KEY_LEN_MAX).contains(&manifest.key.len()) {
             return Err(JobError::Failed(

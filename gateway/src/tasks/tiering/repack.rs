@@ -18,7 +18,6 @@ use crate::path::types::TierError;
 use crate::store::rules::day;
 use crate::store::tier::format::{Component, crc64};
 use crate::store::tier::pack::{self, Members, OBJECT_MAX, PACK_MAX, Part, Table};
-use crate::store::tier::takes_packs;
 
 /// The age in days at which a pack that has lost half of its members is rewritten. Such rewrites
 /// halve a pack, so together they transfer it about twice.
@@ -62,11 +61,7 @@ pub(super) struct Repack(pub(super) RemoteId);
 impl Handler for Repack {
     async fn run(&self, task: &TaskContext) -> Result<(), JobError> {
         let store = task.store();
-        let Some(tier) = store
-            .remotes
-            .get(self.0)
-            .filter(|it| takes_packs(store, it))
-        else {
+        let Some(tier) = store.remotes.get(self.0).filter(|it| it.is_cloud()) else {
             return Ok(());
         };
         if tier.removing || !store.remotes.confirm_owner(self.0).await? {

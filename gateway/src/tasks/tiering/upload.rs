@@ -128,7 +128,7 @@ pub(super) async fn upload(
     };
     let written = if remote
         .as_ref()
-        .is_some_and(|it| is_packed(store, it, &version.at.key, &record))
+        .is_some_and(|it| is_packed(it, &version.at.key, &record))
     {
         upload.write_member(found, &named).await
     } else {

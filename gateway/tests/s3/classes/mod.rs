@@ -10,7 +10,6 @@ use enfilade_meta::api::class::{BucketStorage, Compression};
 use self::fixture::{CLASS, LEN};
 use crate::encryption::fixture::{Mode, PART, Upload, noise};
 use crate::support::client::call;
-use crate::support::cluster::Cluster;
 use crate::tiering::fixture::{COLD, Fixture};
 
 #[tokio::test(start_paused = true)]
@@ -60,17 +59,6 @@ async fn a_name_that_takes_no_writes_is_refused_with_its_cause() {
     }
     assert_eq!(fixture.listed_classes().await, ["SLOW"]);
     assert!(fixture.client.get("/data/source").await.body == vec![7; LEN]);
-}
-
-#[tokio::test(start_paused = true)]
-async fn level_1_accepts_only_standard() {
-    let cluster = Cluster::at_level_1().await;
-    let client = cluster.bucket("data").await;
-    let put = |class| call("PUT", "/data/key").header(CLASS, class);
-    client.send(put("STANDARD")).await.expect(200);
-    let refused = client.send(put("FAST")).await;
-    let text = refused.refused(501, "NotImplemented").text();
-    assert!(text.contains("upgrade finish"), "{text}");
 }
 
 #[tokio::test(start_paused = true)]

@@ -235,15 +235,3 @@ async fn a_write_that_cannot_be_encrypted_as_asked_stores_nothing() {
     }
     assert_eq!(fixture::written_bytes(&cluster), 0);
 }
-
-#[tokio::test(start_paused = true)]
-async fn encryption_at_level_1_names_the_upgrade() {
-    let cluster = Cluster::at_level_1().await;
-    let client = cluster.bucket("bucket").await;
-    for mode in &MODES[1..] {
-        for request in [call("PUT", PATH), call("POST", PATH).query("uploads", "")] {
-            let refused = client.send(mode.create(request)).await.expect(501);
-            assert!(refused.text().contains("enfilade upgrade finish"));
-        }
-    }
-}

@@ -1,11 +1,17 @@
 //! Changes to tags and locks at several sites.
 
-use enfilade_meta::api::level::Level;
 use enfilade_meta::api::residency::RemoteId;
+use hyper::Request;
+use hyper::body::Incoming;
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper_util::client::legacy;
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use tokio::net::TcpListener;
 
 use super::conflicts::{TO_THIRD, replicate_to_third, third};
 use super::{ORIGIN, Site, sites};
-use crate::support::client::Call;
+use crate::support::client::{Call, Client};
 use crate::support::cluster::Cluster;
 
 const TAGGED: &str = "x-enfilade-tagged";
@@ -121,14 +127,38 @@ async fn a_destination_refuses_older_tags_and_a_restored_source_spares_later_one
     assert!(there.tagged_ms().await > lost_ms);
 }
 
+/// A client of a relay that hides the dates of tags, as another S3 store has none.
+async fn without_dates(client: &Client) -> Client {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let (relayed, to) = (Client::new(listener.local_addr().unwrap()), client.address);
+    let http = legacy::Client::builder(TokioExecutor::new()).build_http::<Incoming>();
+    let forward = service_fn(move |mut request: Request<Incoming>| {
+        let http = http.clone();
+        async move {
+            *request.uri_mut() = format!("http://{to}{}", request.uri()).parse().unwrap();
+            let mut response = http.request(request).await?;
+            response.headers_mut().remove(TAGGED);
+            Ok::<_, legacy::Error>(response)
+        }
+    });
+    tokio::spawn(async move {
+        while let Ok((stream, _)) = listener.accept().await {
+            let server = http1::Builder::new();
+            tokio::spawn(server.serve_connection(TokioIo::new(stream), forward.clone()));
+        }
+    });
+    relayed
+}
+
 #[tokio::test(start_paused = true)]
 async fn only_a_change_of_tags_replaces_those_of_a_destination_without_dates() {
     let (here, _there) = sites([true; 2]).await;
-    let cluster = Cluster::at(Level::SECOND, |_| {}).await;
+    let cluster = Cluster::start().await;
     // The clusters have the same id, so their buckets need different ones.
     cluster.bucket("first").await;
     let old = Site::new(cluster, "third").await;
-    let (cluster, peer) = (&here.cluster, Some(&old.client));
+    let undated = without_dates(&old.client).await;
+    let (cluster, peer) = (&here.cluster, Some(&undated));
     (cluster.add_remote(RemoteId(2), "THIRD", "s3://third", peer)).await;
     for site in [&here, &old] {
         site.enable_locks().await;

@@ -51,11 +51,6 @@ impl Cluster {
         Self::at(Level::NEWEST, change).await
     }
 
-    /// A cluster whose upgrade has not been finished.
-    pub(crate) async fn at_level_1() -> Self {
-        Self::at(Level::FIRST, |_| {}).await
-    }
-
     /// An empty cluster with another id and the same keyring.
     pub(crate) async fn successor(&self) -> Self {
         let identity = (ClusterId::new(2), self.keyring.clone());

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use enfilade_meta::api::garbage::{GarbageAck, GarbageEntry, GarbageQuery};
-use enfilade_meta::api::level::Level;
 use enfilade_meta::api::pending::{DueGarbage, DueVolumes};
 use enfilade_meta::env;
 use enfilade_placement::{BlobId, PartitionId, Volume, VolumeId, VolumeState};
@@ -70,10 +69,7 @@ async fn collect_once(context: &Context, round: usize) {
 /// The partitions and volumes to ask for garbage in a round: those that the root leader names, or
 /// all without its hints. In case a hint is wrong, one more partition is asked now and then.
 async fn due(context: &Context, round: usize) -> DueGarbage {
-    let hints = match Level::new(context.view().level) >= Level::SECOND {
-        true => context.metadata.due_garbage().await,
-        false => Ok(None),
-    };
+    let hints = context.metadata.due_garbage().await;
     let view = context.view();
     let mut all = view.partitions.keys().map(|id| (*id, DueVolumes::Any));
     let Ok(Some(mut due)) = hints else {

@@ -45,7 +45,7 @@ impl Context {
         let age = || self.now().saturating_sub(dead);
         while self.spare().is_none_or(|spare| spare > age()) && age() < SPARE_MAX {
             let asked = age();
-            if let Ok(Some(retention)) = self.metadata.retention().await
+            if let Ok(retention) = self.metadata.retention().await
                 && retention.spare <= asked
             {
                 return retention;
@@ -63,7 +63,7 @@ impl Context {
             return BTreeSet::new();
         }
         let retention = self.metadata.retention().await;
-        let retention = retention.ok().map(Option::unwrap_or_default);
+        let retention = retention.ok();
         let known = retention.filter(|retention| retention.spare.is_zero());
         let read = orphans.iter().filter(|orphan| {
             let row = orphan.owner.at.row_prefix();

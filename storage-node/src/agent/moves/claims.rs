@@ -4,13 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use enfilade_meta::api::damage;
-use enfilade_meta::api::level::Level;
 use enfilade_meta::api::moves::{MoveOrder, Reason};
 use enfilade_meta::api::record::{Blob, Place};
 use enfilade_meta::api::root::{LedgerRange, RootCommand, RootView};
 use enfilade_meta::bugs::Bug;
 use enfilade_placement::choose::{self, Fill};
-use enfilade_placement::{BlobId, DriveId, DriveState, Topology, Volume, VolumeState};
+use enfilade_placement::{BlobId, DriveId, Topology, Volume, VolumeState};
 use parking_lot::{Mutex, MutexGuard};
 
 use super::superseded::is_superseded;
@@ -197,11 +196,8 @@ enum Need {
 /// That happens when a drive returns after it was rebuilt without some of its stripes.
 async fn take_back(context: &Context, engine: &Arc<Engine>, key: ShardKey, volume: &Volume) {
     let (drive, view) = (engine.id(), context.view());
-    let state = view.topology.drives.get(&drive).map(|drive| drive.state);
     // The root group would skip the order at every round.
-    let takes_shards =
-        state == Some(DriveState::Healthy) && !view.moves.leaving(&view.topology).contains(&drive);
-    if view.moves.paused || (!takes_shards && Level::new(view.level) < Level::FOURTH) {
+    if view.moves.paused {
         return;
     }
     let seed = context.node.host().env.random.next_u64();

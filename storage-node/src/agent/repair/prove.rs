@@ -11,7 +11,7 @@ use enfilade_meta::api::root::{LedgerRange, LedgerRow};
 use enfilade_placement::BlobId;
 use parking_lot::Mutex;
 
-use super::{RepairError, ShardRepair, salvage};
+use super::{RepairError, ShardRepair};
 use crate::agent::Context;
 use crate::agent::verify::{faults, sample};
 use crate::engine::Throttle;
@@ -65,7 +65,7 @@ impl ShardRepair {
             Err(error) => return Err(error.into()),
         };
         let finding = match examination.examine().await {
-            Err(RebuildError::TooFew { .. }) if salvage::is_enabled(context) => {
+            Err(RebuildError::TooFew { .. }) => {
                 examination.include_marked();
                 examination.examine().await
             }

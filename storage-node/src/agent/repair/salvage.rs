@@ -4,7 +4,6 @@
 //! corruption leaves the same mark and also passes its checksums, so only the CRC-64 in the blob's
 //! record can tell the two apart.
 
-use enfilade_meta::api::level::Level;
 use enfilade_meta::api::record::Blob;
 
 use super::{RepairError, ShardRepair};
@@ -14,11 +13,6 @@ use crate::api::read::{FragmentFault, FragmentRange};
 use crate::api::shape::Shape;
 use crate::engine::Throttle;
 use crate::rebuild::{Rebuild, Sources, Target};
-
-/// Whether every node can be asked for marked fragments.
-pub(super) fn is_enabled(context: &Context) -> bool {
-    Level::new(context.view().level) >= Level::THIRD
-}
 
 impl ShardRepair {
     /// The fragments of a blob, marked or not, that agree with a decoding which has the record's
@@ -31,7 +25,7 @@ impl ShardRepair {
         wanted: &[(u32, u32)],
         marked: &[u32],
     ) -> Result<Option<Sources>, RepairError> {
-        if !is_enabled(context) || context.ledger.is_unclear(blob.id, context.now()) {
+        if context.ledger.is_unclear(blob.id, context.now()) {
             return Ok(None);
         }
         let listed = self.listed_of(context, blob.id).await?;

@@ -2,9 +2,7 @@
 
 use enfilade_meta::api::heartbeat::Heartbeat;
 use enfilade_meta::testing::{eventually, pace};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
-use tokio::task::JoinSet;
 
 use super::*;
 use crate::client::in_process::LocalNodes;
@@ -85,36 +83,4 @@ async fn a_node_withholds_its_heartbeats_while_its_data_port_is_blocked() {
     for number in 2..=5 {
         assert!(beats(&root, number).iter().all(|beat| !beat.leaves));
     }
-}
-
-/// Answers like a node of the first release, which has no route for probes.
-async fn answer_not_found(listener: TcpListener) {
-    let mut connections = JoinSet::new();
-    while let Ok((mut stream, _)) = listener.accept().await {
-        connections.spawn(async move {
-            let answer = b"HTTP/1.1 404 Not Found\r\ncontent-length: 0\r\n\r\n";
-            let mut request = [0; 1024];
-            while let Ok(len @ 1..) = stream.read(&mut request).await {
-                if request[..len].starts_with(b"POST") && stream.write_all(answer).await.is_err() {
-                    return;
-                }
-            }
-        });
-    }
-}
-
-/// PROTOCOLS 10.
-#[tokio::test(start_paused = true)]
-async fn a_node_expects_no_probes_from_the_first_release() {
-    pace();
-    let root = Arc::new(FakeRoot::default());
-    let mut released = JoinSet::new();
-    for number in 2..=4 {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        root.set_address(number, listener.local_addr().unwrap());
-        released.spawn(answer_not_found(listener));
-    }
-    let _peer = Peer::start(&root, 1, true).await;
-    ten_beats(&root, 1).await;
-    assert!(beats(&root, 1).iter().all(|beat| !beat.leaves));
 }

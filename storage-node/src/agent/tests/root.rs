@@ -62,10 +62,8 @@ struct State {
     reported: Vec<LedgerRow>,
     spare: Duration,
     spared: Duration,
-    /// With this, the cluster is at level 3.
     retention: Option<Retention>,
     enclosures: BTreeMap<EnclosureId, Enclosure>,
-    /// With hints, the cluster is at level 2.
     hints: Option<DueGarbage>,
     more_partitions: u32,
     /// Per request for hints, the partitions that were then asked for garbage.
@@ -271,11 +269,7 @@ impl FakeRoot {
             moves: state.moves.clone(),
             volumes: volumes.map(|volume| (volume.id, volume.clone())).collect(),
             partitions: ids.map(|id| (id, partition(id))).collect(),
-            level: match (&state.retention, &state.hints) {
-                (Some(_), _) => 3,
-                (None, Some(_)) => 2,
-                (None, None) => 1,
-            },
+            level: Level::NEWEST.get(),
             topology: Topology {
                 drives: state.drives.clone(),
                 enclosures: state.enclosures.clone(),

@@ -1,7 +1,6 @@
 //! Moves and rebuilds of shards with stripes that do not decode (PROTOCOLS 21).
 
 use enfilade_meta::api::command::{Conditions, KeyOp};
-use enfilade_meta::api::level::Level;
 use enfilade_meta::api::moves::{MoveOrder, Reason, Subject};
 use enfilade_meta::api::record::Layout;
 use enfilade_meta::api::root::{LedgerRange, RootCommand, RootReply};
@@ -136,8 +135,6 @@ async fn rebuild_and_return(returning: Returning) {
     assert_eq!(rows, [ward.row(1, LedgerRange::stripes(blob.id, 0..=4))]);
 
     if returning == Returning::Drained {
-        let to = Level::NEWEST;
-        root(&ward.metadata, RootCommand::RaiseLevel { to }).await;
         let subject = Subject::Drive(DriveId::new(2));
         root(&ward.metadata, RootCommand::Drain { subject, on: true }).await;
     }

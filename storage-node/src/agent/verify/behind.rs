@@ -14,7 +14,6 @@ use std::time::Duration;
 
 use enfilade_meta::api::encoding;
 use enfilade_meta::api::error::MetadataError;
-use enfilade_meta::api::level::Level;
 use enfilade_meta::api::root::{LedgerRange, LedgerRow, RootCommand};
 use enfilade_meta::bugs::Bug;
 use enfilade_placement::{DriveId, Volume, VolumeId, VolumeState};
@@ -94,7 +93,7 @@ pub(in crate::agent) async fn note(
         }
     }
     if earlier.as_ref() != Some(&noted) {
-        store(context, engine, &noted).await;
+        store(engine, &noted).await;
     }
     for key in &noted {
         let node = &context.node;
@@ -115,10 +114,7 @@ async fn load(engine: &Arc<Engine>) -> Option<BTreeSet<ShardKey>> {
 }
 
 /// Replaces the drive's file. Without it, a second restart leaves the shards to their scrub.
-async fn store(context: &Context, engine: &Arc<Engine>, shards: &BTreeSet<ShardKey>) {
-    if Level::new(context.view().level) < Level::FOURTH {
-        return;
-    }
+async fn store(engine: &Arc<Engine>, shards: &BTreeSet<ShardKey>) {
     let listed = Vec::from_iter(shards.iter().map(|key| (key.volume, key.member)));
     let bytes = (!listed.is_empty()).then(|| encoding::encode(&listed));
     if let Err(error) = engine.write_note(FILE, bytes).await {
@@ -182,7 +178,7 @@ async fn compare_drive(
         match next {
             Some(next) => _ = running.insert(key, next),
             None if context.uncompared.remove(engine.id(), key) => {
-                store(context, engine, &BTreeSet::new()).await;
+                store(engine, &BTreeSet::new()).await;
             }
             None => {}
         }

@@ -1,4 +1,4 @@
-//! The life of connections: reuse, retries, full ports, TLS, and peers of level 1.
+//! The life of connections: reuse, retries, full ports, and TLS.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
@@ -14,7 +14,7 @@ use super::*;
 use crate::api::Cause;
 use crate::api::read::InventoryRequest;
 
-/// Relays calls through hyper's server and client, which are the two ends of the wire at level 1.
+/// Relays calls through hyper's server and client.
 #[derive(Default)]
 struct Relay {
     connections: AtomicUsize,
@@ -26,13 +26,13 @@ struct Relay {
 }
 
 impl Relay {
-    async fn start(to: SocketAddr, level: u32) -> (Arc<Self>, Arc<dyn ShardClient>) {
+    async fn start(to: SocketAddr) -> (Arc<Self>, Arc<dyn ShardClient>) {
         pace();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let relay = Arc::new(Self::default());
         tokio::spawn(Arc::clone(&relay).serve(listener, to));
-        (relay, client_at_level(address, level))
+        (relay, client_of(address))
     }
 
     async fn serve(self: Arc<Self>, listener: TcpListener, to: SocketAddr) {
@@ -84,18 +84,9 @@ pub(super) fn listing(at: ShardAddress) -> InventoryRequest {
 }
 
 #[tokio::test(start_paused = true)]
-async fn both_ends_conform_with_peers_of_level_1_and_errors_keep_the_connection() {
-    let served = Served::new().await;
-    let (relay, client) = Relay::start(served.server.address(), 1).await;
-    let at = served.at;
-    conformance::all(&Subject { client, at }).await;
-    assert_eq!(relay.connections.load(SeqCst), 1);
-}
-
-#[tokio::test(start_paused = true)]
 async fn a_call_is_repeated_a_few_times_when_its_connection_is_closed() {
     let served = Served::new().await;
-    let (relay, client) = Relay::start(served.server.address(), 1).await;
+    let (relay, client) = Relay::start(served.server.address()).await;
     let at = served.at;
     client.inventory(listing(at)).await.unwrap();
     relay.losses.store(2, SeqCst);
@@ -113,7 +104,7 @@ async fn a_call_is_repeated_a_few_times_when_its_connection_is_closed() {
 
 /// PROTOCOLS 18.
 #[tokio::test(start_paused = true)]
-async fn the_node_verifies_reads_for_repair_after_a_mismatch_and_at_level_1() {
+async fn the_node_verifies_reads_for_repair_and_after_a_mismatch() {
     let served = Served::new().await;
     let (at, blob, bytes) = (served.at, BlobId::new(1), sample(0..1, 65536));
     let append = append_of(at, blob, 0, &bytes);
@@ -123,16 +114,14 @@ async fn the_node_verifies_reads_for_repair_after_a_mismatch_and_at_level_1() {
         offset: 0,
         len: 65536,
     };
-    for level in [1, 2] {
-        let flips_once = tamper(served.server.address(), false).await;
-        let (relay, client) = Relay::start(flips_once, level).await;
-        for cause in [Cause::Get, Cause::Repair, Cause::Scrub] {
-            let mut read = ReadRequest::get(at, blob, vec![range]);
-            read.cause = cause;
-            assert_eq!(client.read(read).await.unwrap(), [Ok(bytes[0].clone())]);
-        }
-        assert_eq!(*relay.deferred.lock(), [level == 2, false, false, false]);
+    let flips_once = tamper(served.server.address(), false).await;
+    let (relay, client) = Relay::start(flips_once).await;
+    for cause in [Cause::Get, Cause::Repair, Cause::Scrub] {
+        let mut read = ReadRequest::get(at, blob, vec![range]);
+        read.cause = cause;
+        assert_eq!(client.read(read).await.unwrap(), [Ok(bytes[0].clone())]);
     }
+    assert_eq!(*relay.deferred.lock(), [true, false, false, false]);
 }
 
 /// No connection is ever idle for long, so the port finds none to evict.

@@ -4,7 +4,6 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 
 use enfilade_crypto::tls::peer::{Mode, PeerTls};
-use enfilade_meta::api::level::Level;
 use futures::future::{join, join_all};
 
 use super::connections::patient;
@@ -38,7 +37,7 @@ async fn counted(to: SocketAddr, silent: usize) -> (SocketAddr, Arc<AtomicUsize>
 }
 
 fn newest(address: SocketAddr) -> Arc<dyn ShardClient> {
-    client_at_level(address, Level::NEWEST.get())
+    client_of(address)
 }
 
 async fn append(client: &dyn ShardClient, at: ShardAddress, blob: u32) -> Result<(), ShardError> {
@@ -76,19 +75,14 @@ async fn a_client_with_a_shared_connection_conforms() {
 
 /// PROTOCOLS 10.
 #[tokio::test(start_paused = true)]
-async fn concurrent_small_calls_share_connections_from_level_3() {
+async fn concurrent_small_calls_share_connections() {
     let served = Served::new().await;
     let full = SHARED_CALLS_MAX;
     // Beyond four shared connections, each call has its own.
-    let cases = [
-        (2, 20, 20),
-        (3, full, 1),
-        (3, full + 1, 2),
-        (3, 4 * full + 3, 7),
-    ];
-    for (level, calls, connections) in cases {
+    let cases = [(full, 1), (full + 1, 2), (4 * full + 3, 7)];
+    for (calls, connections) in cases {
         let (address, count) = counted(served.server.address(), 0).await;
-        let client = client_at_level(address, level);
+        let client = client_of(address);
         let blobs = 0..u32::try_from(calls).unwrap();
         join_all(blobs.map(|blob| round_trip(&*client, served.at, blob))).await;
         assert_eq!(count.load(SeqCst), connections, "{calls} calls");
@@ -173,7 +167,7 @@ async fn every_shared_call_is_checked_against_the_current_mode_and_token() {
     let node = Arc::clone(served.node().service());
     let server = HttpServer::start_tls(listener, node, theirs.clone()).unwrap();
     let transport = Transport::with_tls(&ours, &patient());
-    let (client, at) = (client_with(transport, server.address(), 3), served.at);
+    let (client, at) = (client_with(transport, server.address()), served.at);
     round_trip(&*client, at, 1).await;
     theirs.set_mode(Mode::Required);
     let refused = append(&*client, at, 2).await;

@@ -8,13 +8,13 @@
 //! ```
 
 use enfilade_digest::crc::{CrcAlgorithm, checksum};
-use enfilade_meta::api::level::{self, Level};
+use enfilade_meta::api::level::{self};
 
 use crate::drive::{Drive, DriveError, Open, read_up_to, replace};
 
 const NAME: &str = "index-format";
 const MAGIC: &[u8; 8] = b"ENFINDEX";
-const VERSION: u32 = level::version(level::Format::Index, Level::FIRST) as u32;
+const VERSION: u32 = level::version(level::Format::Index) as u32;
 const LEN: usize = 16;
 
 /// The index format according to the version file.

@@ -4,7 +4,6 @@ use enfilade_gateway::extraction::{Change, Jobs, Setting};
 use enfilade_gateway::jobs::{self, JobSpec};
 use enfilade_meta::api::class::{BucketStorage, ClassCatalog, STANDARD};
 use enfilade_meta::api::document::Documents;
-use enfilade_meta::api::level::Level;
 use enfilade_meta::api::root::{RootCommand, RootRefusal};
 use enfilade_meta::api::work::JobId;
 use enfilade_meta::env::Env;
@@ -64,7 +63,6 @@ pub(super) async fn set(
 
 /// Stores the extraction setting together with its jobs. Returns those.
 async fn set_extraction(cluster: &Cluster, name: &str, change: Change) -> Result<Jobs, AdminError> {
-    cluster.require_level_2("extraction").await?;
     let view = timeout(FACTS_TIMEOUT, cluster.view()).await??;
     let (bucket, env) = (bucket_id(&view, name)?, Env::real());
     if view.is_recovering() {
@@ -93,8 +91,6 @@ async fn set_storage(
     name: &str,
     request: &SetBucket,
 ) -> Result<Option<JobId>, AdminError> {
-    let feature = "the storage class or compression of a bucket";
-    cluster.require_level_2(feature).await?;
     let view = timeout(FACTS_TIMEOUT, cluster.view()).await??;
     let (bucket, all, env) = (bucket_id(&view, name)?, request.all, Env::real());
     if let Some(class) = request.class.clone() {
@@ -157,22 +153,18 @@ fn conversions(documents: &Documents, id: BucketId) -> Vec<JobId> {
 async fn describe(cluster: &Cluster, name: String) -> Result<BucketSettings, AdminError> {
     let view = timeout(FACTS_TIMEOUT, cluster.view()).await??;
     let bucket = view.buckets.get(&name).ok_or_else(|| no_bucket(&name))?;
-    let (mut storage, mut conversion) = (BucketStorage::default(), None);
-    let (mut setting, mut extracting) = (Setting::default(), Jobs::default());
-    if view.level >= Level::SECOND.get() {
-        let documents = cluster.documents().await?;
-        storage = BucketStorage::of(&documents, bucket.id);
-        let default = |profile| {
-            ClassCatalog::new(&documents, profile)
-                .default_class()
-                .name
-                .clone()
-        };
-        storage.class = storage.class.or_else(|| view.profile.map(default));
-        conversion = conversions(&documents, bucket.id).pop();
-        setting = Setting::of(&documents, bucket.id);
-        extracting = Jobs::unfinished(&documents, bucket.id);
-    }
+    let documents = cluster.documents().await?;
+    let mut storage = BucketStorage::of(&documents, bucket.id);
+    let default = |profile| {
+        ClassCatalog::new(&documents, profile)
+            .default_class()
+            .name
+            .clone()
+    };
+    storage.class = storage.class.or_else(|| view.profile.map(default));
+    let conversion = conversions(&documents, bucket.id).pop();
+    let setting = Setting::of(&documents, bucket.id);
+    let extracting = Jobs::unfinished(&documents, bucket.id);
     Ok(BucketSettings {
         name,
         etag: bucket.etag.into(),

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use enfilade_meta::api::level::Level;
 use enfilade_meta::api::root::RootView;
 use enfilade_placement::BucketId;
 use tokio::time::timeout;
@@ -93,9 +92,9 @@ async fn usage(Param(name): Param<String>, cluster: Cluster) -> Reply<model::Buc
     let usage = async {
         let view = cluster.view().await?;
         let usage = cluster.metadata.usage(bucket_id(&view, &name)?).await?;
-        Ok::<_, AdminError>((usage, Level::new(view.level)))
+        Ok::<_, AdminError>(usage)
     };
-    let (usage, level) = timeout(FACTS_TIMEOUT, usage).await??;
+    let usage = timeout(FACTS_TIMEOUT, usage).await??;
     Ok(Json(model::BucketUsage {
         name,
         objects: usage.objects,
@@ -106,7 +105,6 @@ async fn usage(Param(name): Param<String>, cluster: Cluster) -> Reply<model::Buc
         uploads: usage.uploads,
         parts: usage.parts,
         part_bytes: usage.part_bytes,
-        can_survey: level >= Level::SECOND,
     }))
 }
 

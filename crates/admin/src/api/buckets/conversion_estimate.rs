@@ -21,7 +21,6 @@ pub(super) async fn estimate(
     cluster: Cluster,
     Json(request): Json<EstimateRequest>,
 ) -> Reply<Estimate> {
-    cluster.require_level_2("a storage class").await?;
     Ok(Json(next_page(&cluster, &name, request).await?))
 }
 

@@ -17,7 +17,6 @@ pub(super) async fn start(
     cluster: Cluster,
     Json(request): Json<ImportRequest>,
 ) -> Reply<Job> {
-    cluster.require_level_2("importing a bucket").await?;
     import::check_bucket_name(&name).map_err(AdminError::bad_request)?;
     let source = source(&*cluster.documents().await?, &request.from)?.id;
     if request.dry_run {

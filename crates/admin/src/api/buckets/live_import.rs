@@ -3,7 +3,6 @@
 use enfilade_gateway::import::{self, CutOver, LiveImport};
 use enfilade_gateway::jobs::{JobError, PassOptions, submitted_name};
 use enfilade_gateway::remotes;
-use enfilade_meta::api::level::Level;
 use enfilade_meta::env::Env;
 use tokio::time::timeout;
 
@@ -64,9 +63,6 @@ async fn start_pass(
     cluster: Cluster,
     Json(request): Json<PassRequest>,
 ) -> Reply<ImportPass> {
-    cluster
-        .require_level(Level::FOURTH, "a live import")
-        .await?;
     import::check_bucket_name(&name).map_err(AdminError::bad_request)?;
     if cluster.view().await?.is_recovering() {
         return Err(JobError::Interrupted.into());

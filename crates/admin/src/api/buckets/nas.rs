@@ -8,7 +8,6 @@ use enfilade_gateway::jobs::JobSpec;
 use enfilade_gateway::nas::{Volume, Volumes};
 use enfilade_iam::{Caller, ROOT_ACCOUNT};
 use enfilade_meta::api::command::Versioning;
-use enfilade_meta::api::level::Level;
 use enfilade_meta::api::query::PAGE_MAX;
 use enfilade_meta::api::root::{Bucket, RootCommand};
 use enfilade_meta::api::work::{Queue, TaskOp};
@@ -169,7 +168,6 @@ async fn register(
     cluster: Cluster,
     Json(new): Json<NasVolume>,
 ) -> Reply<Vec<NasVolume>> {
-    cluster.require_level(Level::THIRD, "a NAS volume").await?;
     check_bucket_name(&name).map_err(AdminError::bad_request)?;
     let (view, documents) = (cluster.view().await?, cluster.documents().await?);
     // Two volumes with one id would take each other's changes.
@@ -228,7 +226,6 @@ async fn remove(
     cluster: Cluster,
     Json(request): Json<NasRequest>,
 ) -> Reply<Vec<NasVolume>> {
-    cluster.require_level(Level::THIRD, "a NAS volume").await?;
     let registry = Registry::read(&cluster, &name).await?;
     registry.remove(&cluster, request.volume).await
 }

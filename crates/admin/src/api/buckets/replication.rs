@@ -111,7 +111,6 @@ async fn set(
     cluster: Cluster,
     Json(mut request): Json<SetReplication>,
 ) -> Reply<ReplicationStatus> {
-    cluster.require_level_2("replication").await?;
     request.prefix = parse::prefix(&request.prefix).map_err(AdminError::bad_request)?;
     let bucket = bucket_id(&*cluster.view().await?, &name)?;
     let documents = cluster.documents().await?;

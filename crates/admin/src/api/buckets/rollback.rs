@@ -4,7 +4,6 @@ use enfilade_gateway::jobs::{JobSpec, submitted_name, unfinished};
 use enfilade_gateway::rollback::obstacle;
 use enfilade_host::parse;
 use enfilade_meta::api::key::KEY_LEN_MAX;
-use enfilade_meta::api::level::Level;
 use enfilade_meta::env::Env;
 
 use super::catalog::bucket_id;
@@ -24,7 +23,6 @@ pub(super) async fn start(
         prefix,
         dry_run,
     } = request;
-    cluster.require_level(Level::FOURTH, "a rollback").await?;
     let view = cluster.view().await?;
     let documents = cluster.documents().await?;
     let bucket = bucket_id(&view, &name)?;

@@ -37,7 +37,6 @@ pub(in crate::api) fn routes() -> Vec<Route> {
                 400,
                 "The expression, the prefix, the limit or the page token is invalid.",
             )
-            .fails(409, "The cluster is below level 2.")
             .fails(
                 503,
                 "The page could not be read; repeat the request with the same token.",
@@ -50,7 +49,6 @@ async fn search(
     mut parts: Parts,
     Json(mut request): Json<SearchRequest>,
 ) -> Result<Response, AdminError> {
-    cluster.require_level_2("search").await?;
     request.prefix = parse::prefix(&request.prefix).map_err(AdminError::bad_request)?;
     let (caller, client) = (
         parts.extensions.remove::<Caller>(),

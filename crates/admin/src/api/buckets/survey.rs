@@ -41,7 +41,6 @@ pub(super) async fn sizes(
     uri: Uri,
     cluster: Cluster,
 ) -> Reply<SurveyPage> {
-    cluster.require_level_2("surveying a bucket").await?;
     let view = timeout(FACTS_TIMEOUT, cluster.view()).await??;
     let (bucket, replicas) = (bucket_id(&view, &name)?, replicas(&view));
     drop(view);

@@ -61,7 +61,6 @@ pub(in crate::api) async fn start_within(
     spec: JobSpec,
     budget: Option<u64>,
 ) -> Result<Job, AdminError> {
-    cluster.require_level_2("a background job").await?;
     if budget.is_some() {
         check_budget(cluster, &spec).await?;
     }
@@ -85,7 +84,6 @@ pub(in crate::api) async fn start_within(
 
 /// Refuses a budget that could not be kept, because some charges would count as free.
 async fn check_budget(cluster: &Cluster, spec: &JobSpec) -> Result<(), AdminError> {
-    cluster.require_level(Level::FOURTH, "a budget").await?;
     // Even a job that names a tier may read from another, or copy to one that a rule requires.
     let tiers = remotes::all(&*cluster.documents().await?);
     match tiers
@@ -121,7 +119,6 @@ async fn set_budget(
 ) -> Reply<Job> {
     let documents = cluster.documents().await?;
     let id = find(&documents, &name)?;
-    cluster.require_level(Level::FOURTH, "a budget").await?;
     let mut unfinished = jobs::unfinished(&documents).into_iter();
     if let Some((_, spec)) = unfinished.find(|job| job.0 == id && budget_micros.is_some()) {
         check_budget(&cluster, &spec).await?;

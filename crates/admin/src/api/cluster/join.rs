@@ -8,7 +8,6 @@ use axum::extract::{Request, State};
 use enfilade_host::settings::MetaAddress;
 use enfilade_host::transport::policy::Policy;
 use enfilade_meta::api::document::{DocumentEdit, Documents};
-use enfilade_meta::api::level::Level;
 use enfilade_meta::api::root::RootRefusal;
 use enfilade_meta::env::Env;
 use enfilade_placement::{Enclosure, EnclosureState, Topology};
@@ -19,7 +18,7 @@ use tokio::time::timeout;
 
 use crate::api::auth::unauthorized;
 use crate::api::error::{AdminError, Reply};
-use crate::api::extract::{Cluster, Json, Param, require_level};
+use crate::api::extract::{Cluster, Json, Param};
 use crate::api::routes::{Admin, Routes};
 use crate::api::table::Access::Write;
 use crate::api::table::{Route, get, post};
@@ -63,17 +62,12 @@ async fn issue(cluster: Cluster, Json(request): Json<JoinTokenRequest>) -> Reply
             "a join token must be valid for at least a second and at most seven days",
         ));
     }
-    cluster.require_level_2("a join token").await?;
     let view = timeout(FACTS_TIMEOUT, cluster.view()).await??;
     let uses_max = request.uses.unwrap_or(USES_MAX);
     if !(1..=USES_MAX).contains(&uses_max) {
         let text = format!("a join token must allow from 1 to {USES_MAX} uses");
         return Err(AdminError::bad_request(text));
     }
-    let registers = require_level(&view, Level::THIRD, "a limit on the uses of a token");
-    let registers = registers
-        .map(Some)
-        .or_else(|it| request.uses.map_or(Ok(None), |_| Err(it)))?;
     let enclosures = || view.topology.enclosures.values();
     let has_ports = |one: &Enclosure| !one.shard_address.is_empty() || !one.meta_address.is_empty();
     if !cluster.admin.processes().is_empty() || !enclosures().any(has_ports) {
@@ -90,30 +84,25 @@ async fn issue(cluster: Cluster, Json(request): Json<JoinTokenRequest>) -> Reply
         token.map_err(AdminError::internal)
     };
     let mut expires_ms = now_ms + seconds * 1000;
-    let token = match registers {
-        None => token(expires_ms)?,
-        Some(()) => {
-            let register = |documents: &Documents| {
-                // Two tokens differ only in their expiry.
-                while register::all(documents).any(|(_, it)| it.expires_ms == expires_ms) {
-                    expires_ms += 1;
-                }
-                let token = token(expires_ms)?.into_registered(&secret);
-                let expired = register::all(documents).filter(|(_, it)| it.expires_ms <= now_ms);
-                let expired = expired.map(|(id, _)| DocumentEdit::delete(register::key(id)));
-                let entry = Entry {
-                    expires_ms,
-                    uses_max,
-                    hosts: BTreeMap::new(),
-                };
-                Ok((expired.chain([entry.edit(&token.id())]).collect(), token))
-            };
-            edit_register(&cluster, register).await?
+    let register = |documents: &Documents| {
+        // Two tokens differ only in their expiry.
+        while register::all(documents).any(|(_, it)| it.expires_ms == expires_ms) {
+            expires_ms += 1;
         }
+        let token = token(expires_ms)?;
+        let expired = register::all(documents).filter(|(_, it)| it.expires_ms <= now_ms);
+        let expired = expired.map(|(id, _)| DocumentEdit::delete(register::key(id)));
+        let entry = Entry {
+            expires_ms,
+            uses_max,
+            hosts: BTreeMap::new(),
+        };
+        Ok((expired.chain([entry.edit(&token.id())]).collect(), token))
     };
+    let token = edit_register(&cluster, register).await?;
     Ok(Json(IssuedJoinToken {
         token: token.text(),
-        id: registers.map(|()| token.id()),
+        id: token.id(),
         expires_ms: token.expires_ms,
         address: token.address,
     }))
@@ -151,8 +140,6 @@ fn describe((id, entry): (&str, Entry)) -> JoinTokenInfo {
 }
 
 async fn list(cluster: Cluster) -> Reply<Vec<JoinTokenInfo>> {
-    let feature = "the list of join tokens";
-    cluster.require_level(Level::THIRD, feature).await?;
     let (documents, now_ms) = (cluster.documents().await?, Env::real().clock.wall_ms());
     let valid = register::all(&documents).filter(|(_, it)| it.expires_ms > now_ms);
     Ok(Json(valid.map(describe).collect()))
@@ -212,10 +199,8 @@ async fn admit(State(admin): State<Arc<Admin>>, request: Request) -> Reply<Admis
     verified.map_err(unauthorized)?;
     let metadata = Arc::clone(admin.metadata()?);
     let cluster = Cluster { admin, metadata };
-    if presented.is_registered(&token) {
-        let name = request.headers().get(enrolment::HOLDER_HEADER).cloned();
-        count_use(&cluster, &presented.id(), peer, name).await?;
-    }
+    let name = request.headers().get(enrolment::HOLDER_HEADER).cloned();
+    count_use(&cluster, &presented.id(), peer, name).await?;
 
     let probed = request.headers().get(enrolment::PROBE_HEADER);
     let probed = probed

@@ -4,10 +4,8 @@ use std::time::Duration;
 
 use enfilade_gateway::remotes::{self, Remote, RemoteKind};
 use enfilade_gateway::{inline, jobs};
-use enfilade_meta::api::level::Level;
 use enfilade_meta::api::root::RootCommand;
 use enfilade_meta::api::tuning::Tuning;
-use http::Uri;
 use tokio::time::timeout;
 
 use crate::api::error::{AdminError, Reply};
@@ -33,16 +31,12 @@ pub(in crate::api) fn routes() -> Vec<Route> {
     ]
 }
 
-async fn show(cluster: Cluster, uri: Uri) -> Reply<model::Tuning> {
+async fn show(cluster: Cluster) -> Reply<model::Tuning> {
     let view = timeout(FACTS_TIMEOUT, cluster.view()).await??;
-    describe(&cluster, view.tuning, &uri).await
+    describe(&cluster, view.tuning).await
 }
 
-async fn set(
-    cluster: Cluster,
-    uri: Uri,
-    Json(request): Json<model::Tuning>,
-) -> Reply<model::Tuning> {
+async fn set(cluster: Cluster, Json(request): Json<model::Tuning>) -> Reply<model::Tuning> {
     let tuning = request.over(cluster.facts().await?.view.tuning);
     tuning.check().map_err(AdminError::bad_request)?;
     let mut edits = Vec::new();
@@ -50,14 +44,11 @@ async fn set(
         let range = "the lifecycle day must be from 1 second to 1 day";
         let edit = jobs::set_day(Duration::from_secs(seconds));
         edits.push(edit.ok_or_else(|| AdminError::bad_request(range))?);
-        cluster.require_level_2("the lifecycle day").await?;
     }
     if let Some(age) = request.inline_days {
         edits.push(inline::set_cold_days(age.days()).ok_or_else(invalid_age)?);
-        cluster.require_level_2("moving inline objects").await?;
     }
     if let Some(name) = &request.backup_tier {
-        cluster.require_level(Level::THIRD, "a backup tier").await?;
         let name = Some(name.as_str()).filter(|name| *name != "off");
         let documents = cluster.documents().await?;
         let is_fit = |one: Remote| one.kind == RemoteKind::Tier && !one.archives() && !one.removing;
@@ -69,22 +60,18 @@ async fn set(
                  see `enfilade tier list`"
             )));
         }
-        edits.extend(mirror::set_tier(&*cluster.view().await?, &documents, name));
+        edits.extend(mirror::set_tier(&documents, name));
     }
     if !edits.is_empty() {
         let expected = None;
         (cluster.submit(RootCommand::EditDocuments { edits, expected })).await?;
     }
     cluster.submit(RootCommand::Tune(tuning)).await?;
-    describe(&cluster, tuning, &uri).await
+    describe(&cluster, tuning).await
 }
 
-/// Includes the settings of level 2 only for `?all`, because the command line of version 1 rejects
-/// fields that it does not know.
-async fn describe(cluster: &Cluster, tuning: Tuning, uri: &Uri) -> Reply<model::Tuning> {
+async fn describe(cluster: &Cluster, tuning: Tuning) -> Reply<model::Tuning> {
     let documents = cluster.documents().await?;
-    let shows_all =
-        uri.query() == Some("all") && cluster.view().await?.level >= Level::SECOND.get();
     let age = inline::cold_days(&documents).map_or(InlineDays::Off, InlineDays::After);
     Ok(Json(model::Tuning {
         drive_failures_ppm: Some(tuning.drive_failures),
@@ -92,9 +79,9 @@ async fn describe(cluster: &Cluster, tuning: Tuning, uri: &Uri) -> Reply<model::
         repair_rate: Some(tuning.repair_rate),
         pace_floor: Some(tuning.pace_floor),
         pace_ceiling: Some(tuning.pace_ceiling),
-        lifecycle_day_seconds: shows_all.then(|| jobs::day(&documents).as_secs()),
-        inline_days: shows_all.then_some(age),
-        backup_tier: mirror::tier(&documents).filter(|_| shows_all),
+        lifecycle_day_seconds: Some(jobs::day(&documents).as_secs()),
+        inline_days: Some(age),
+        backup_tier: mirror::tier(&documents),
     }))
 }
 

@@ -7,7 +7,6 @@ use axum::response::{IntoResponse, Response};
 use enfilade_host::credentials::Token;
 use enfilade_host::transport::policy::{self, Policy, Progress};
 use enfilade_meta::api::document::Documents;
-use enfilade_meta::api::level::Level;
 use enfilade_meta::api::root::RootRefusal;
 use enfilade_meta::env::Env;
 use enfilade_placement::Topology;
@@ -145,12 +144,6 @@ async fn change(
     decide: impl Fn(Policy, &Documents, &Topology) -> anyhow::Result<Policy>,
 ) -> Reply<Progress> {
     let view = cluster.view().await?;
-    if Level::new(view.level) < Level::SECOND {
-        return Err(AdminError::conflict(
-            "mutual TLS and token rotation require cluster level 2. Upgrade all processes, then \
-             run `enfilade upgrade finish`",
-        ));
-    }
     let (cache, env) = (cluster.admin.documents()?, Env::real());
     for _ in 0..EDITS_MAX {
         let documents = cluster.documents().await?;

@@ -17,9 +17,6 @@ use crate::model::{RoleLevel, Upgrade};
 /// Covers the wait of a new root leader for the reports of all processes.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(45);
 
-/// How long `finish` then waits for the first master key.
-const KEYRING_TIMEOUT: Duration = Duration::from_secs(10);
-
 pub(in crate::api) fn routes() -> Vec<Route> {
     vec![
         get("/upgrade", Read, show).about("Returns the feature levels (`upgrade status`)."),
@@ -34,11 +31,6 @@ async fn show(cluster: Cluster) -> Reply<Upgrade> {
 
 async fn finish(cluster: Cluster) -> Reply<Upgrade> {
     let levels = timeout(FINISH_TIMEOUT, raise_level(&cluster)).await??;
-    if let Some(custodian) = cluster.admin.custodian.get() {
-        // Users and encryption need the first master key, which is generated at level 2.
-        custodian.settle(KEYRING_TIMEOUT).await;
-    }
-    crate::api::remotes::seal_urls(&cluster).await?;
     Ok(Json(levels))
 }
 

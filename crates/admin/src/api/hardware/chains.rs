@@ -1,6 +1,5 @@
 //! Records how a chain is cabled.
 
-use enfilade_meta::api::level::Level;
 use enfilade_meta::api::root::RootCommand;
 use enfilade_placement::{ChainId, EnclosureId};
 
@@ -47,9 +46,6 @@ async fn order(
     cluster: Cluster,
     Json(request): Json<EnclosureList>,
 ) -> Reply<MoveResponse> {
-    cluster
-        .require_level(Level::THIRD, "ordering a chain")
-        .await?;
     let enclosures = request
         .enclosures
         .into_iter()

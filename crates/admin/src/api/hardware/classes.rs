@@ -81,7 +81,7 @@ async fn add(cluster: Cluster, Json(request): Json<AddClass>) -> Reply<ClassInfo
         let edits = (!request.dry_run).then(|| class.put());
         Ok((edits.into_iter().collect(), review.describe(&class)))
     };
-    edit(&cluster, "a storage class", decide).await
+    edit(&cluster, decide).await
 }
 
 /// Chooses or checks the pool and the profile of a new class.
@@ -215,7 +215,7 @@ async fn set(
         }
         Ok((edits, review.describe(&class)))
     };
-    edit(&cluster, "changing a storage class", decide).await
+    edit(&cluster, decide).await
 }
 
 /// Stops new writes to a class. The versions in it stay readable, and are repaired as before.
@@ -247,7 +247,7 @@ async fn remove(Param(name): Param<String>, cluster: Cluster) -> Reply<ClassInfo
         }
         Ok((vec![class.put()], info))
     };
-    edit(&cluster, "removing a storage class", decide).await
+    edit(&cluster, decide).await
 }
 
 /// Replaces the parts of an intent that `change` gives.
@@ -293,10 +293,8 @@ pub(in crate::api) fn review<'a>(
 /// read them. Otherwise it decides again.
 pub(super) async fn edit<T>(
     cluster: &Cluster,
-    feature: &str,
     decide: impl Fn(&Facts, ClassReview<'_>) -> Result<(Vec<DocumentEdit>, T), AdminError>,
 ) -> Reply<T> {
-    cluster.require_level_2(feature).await?;
     let (mut facts, env) = (gather(cluster).await?, Env::real());
     for _ in 0..ATTEMPTS {
         facts.documents = cluster.documents().await?;

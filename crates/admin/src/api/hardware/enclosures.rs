@@ -1,6 +1,8 @@
 //! Lists enclosures, manages their membership, and starts and stops their processes.
 
+use enfilade_meta::api::level::Level;
 use enfilade_meta::api::moves::Subject;
+use enfilade_meta::api::roles::{Role, SILENCE};
 use enfilade_meta::api::root::RootCommand;
 use enfilade_placement::{EnclosureId, EnclosureState};
 
@@ -86,7 +88,14 @@ async fn out(
 ) -> Reply<MoveResponse> {
     let facts = cluster.planning_facts().await?;
     let enclosure = facts.view.topology.enclosures.get(&id);
-    if enclosure.is_some_and(|one| one.state == EnclosureState::Up) {
+    let mut is_up = enclosure.is_some_and(|one| one.state == EnclosureState::Up);
+    if Level::new(facts.view.level) < Level::FLOOR {
+        // No leader judges enclosures there, so the state is that of the last stop.
+        let reports = cluster.metadata.roles().await?;
+        let mut recent = reports.iter().filter(|report| report.age <= SILENCE);
+        is_up &= recent.any(|report| [Role::Meta(id), Role::Node(id)].contains(&report.role));
+    }
+    if is_up {
         let message = format!("enclosure {id} is up: drain it, or stop it first");
         return Err(AdminError::conflict(message));
     }

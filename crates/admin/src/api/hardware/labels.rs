@@ -17,7 +17,6 @@ use crate::status::Facts;
 use crate::status::classes::ClassReview;
 
 const LABEL_MAX: usize = 32;
-const FEATURE: &str = "labelling drives";
 
 pub(in crate::api) fn routes() -> Vec<Route> {
     vec![post("/labels", Write, set).about("Sets or removes the label of drives (`drive label`).")]
@@ -57,7 +56,7 @@ async fn set(cluster: Cluster, Json(request): Json<SetLabel>) -> Reply<LabelledD
         };
         Ok((edits, reply))
     };
-    edit(&cluster, FEATURE, decide).await
+    edit(&cluster, decide).await
 }
 
 /// Gives a replacement the label of the drive that it replaces, unless it has one of its own.
@@ -79,7 +78,7 @@ pub(super) async fn inherit(
         };
         Ok((edits, ()))
     };
-    edit(cluster, FEATURE, decide).await.map(drop)
+    edit(cluster, decide).await.map(drop)
 }
 
 /// Describes the classes of a pool that lack drives or do not meet their intent.

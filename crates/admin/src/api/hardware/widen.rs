@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 
 use enfilade_gateway::jobs::{self, JobSpec};
 use enfilade_meta::api::class::{BucketStorage, Class, STANDARD};
-use enfilade_meta::api::level::Level;
 use enfilade_meta::api::work::JobId;
 use enfilade_meta::env::Env;
 use enfilade_placement::Profile;
@@ -29,9 +28,6 @@ pub(super) async fn widen(cluster: Cluster, Json(request): Json<WidenClass>) -> 
         .transpose()?;
     let profile = request.profile.as_deref().map(str::parse::<Profile>);
     let profile = profile.transpose().map_err(AdminError::bad_request)?;
-    cluster
-        .require_level(Level::FOURTH, "widening the default class")
-        .await?;
     let (mut facts, env) = (gather(&cluster).await?, Env::real());
     if facts.view.is_recovering() {
         return Err(jobs::JobError::Interrupted.into());

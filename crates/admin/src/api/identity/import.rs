@@ -9,7 +9,6 @@ use enfilade_iam::directory::{GROUP, KEY_LIMITS, KeyLimits, POLICY, USER};
 use enfilade_iam::minio::{SourceKey, SourceUser};
 use enfilade_iam::{AccessKey, Group, ROOT_ACCOUNT, User};
 use enfilade_meta::api::document::{DocumentEdit, DocumentKey};
-use enfilade_meta::api::level::Level;
 use enfilade_meta::env::Env;
 use enfilade_meta::wire::APPEND_BYTES_MAX;
 use serde::{Deserialize, Serialize};
@@ -17,7 +16,7 @@ use serde_json::json;
 
 use super::{Transaction, check, check_name, edit, keys, now_s, unique_id, users};
 use crate::api::error::{AdminError, Reply};
-use crate::api::extract::{Cluster, IMPORT_ROUTE, Json, require_level};
+use crate::api::extract::{Cluster, IMPORT_ROUTE, Json};
 use crate::api::routes::Admin;
 use crate::api::table::Access::Write;
 use crate::api::table::{Route, post};
@@ -59,7 +58,6 @@ impl Transaction<'_> {
 async fn import(cluster: Cluster, Json(request): Json<ImportIdentities>) -> Reply<IdentityChanges> {
     check_name("source", &request.source)?;
     edit(&cluster, |transaction| {
-        require_level(transaction.view, Level::FOURTH, "importing identities")?;
         let unchanged = transaction.edits.len();
         let mut import = Import {
             earlier: earlier(transaction, &request.source)?,

@@ -5,14 +5,13 @@ use enfilade_host::transport::PEER_USER;
 use enfilade_iam::directory::{KEY_LIMITS, KeyLimits, USER};
 use enfilade_iam::{AccessKey, Directory, User, secret_context};
 use enfilade_meta::api::document::DocumentKey;
-use enfilade_meta::api::level::Level;
 use enfilade_meta::env::Env;
 
 use super::import::KEY;
 use super::{Transaction, UPPER_CASE, check, directory, edit, find, missing};
 use super::{now_s, random_text, timestamp};
 use crate::api::error::{AdminError, Reply};
-use crate::api::extract::{Cluster, Json, Param, require_level};
+use crate::api::extract::{Cluster, Json, Param};
 use crate::api::routes::Admin;
 use crate::api::table::Access::{Read, Write};
 use crate::api::table::{Route, get, post};
@@ -200,7 +199,6 @@ fn limits(transaction: &Transaction, new: &model::AddKey) -> Result<Option<Vec<u
     if new.expires.is_none() && new.policy.is_none() {
         return Ok(None);
     }
-    require_level(transaction.view, Level::FOURTH, "a key's expiry or policy")?;
     let expiry = |text: &str| {
         let ms = enfilade_host::parse::time_ms(text)
             .map_err(|hint| AdminError::bad_request(format!("invalid expiry: {hint}")))?;

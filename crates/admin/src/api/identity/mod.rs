@@ -17,7 +17,6 @@ use std::time::{Duration, UNIX_EPOCH};
 use enfilade_iam::policy::Place;
 use enfilade_iam::{Directory, Policy, PolicyKind, ROOT_ACCOUNT};
 use enfilade_meta::api::document::{DocumentEdit, DocumentKey, Documents};
-use enfilade_meta::api::level::Level;
 use enfilade_meta::api::root::{RootRefusal, RootView};
 use enfilade_meta::env::Env;
 use serde::Serialize;
@@ -109,16 +108,10 @@ impl Transaction<'_> {
         Ok(())
     }
 
-    fn require_level_3(&self, feature: &str) -> Result<(), AdminError> {
-        super::extract::require_level(self.view, Level::THIRD, feature)
-    }
-
-    /// Refuses a new policy that cannot apply, or that an older process could not read.
+    /// Refuses a new policy that cannot apply.
     fn check_policy(&self, policy: &Policy, place: Place<'_>) -> Result<(), AdminError> {
         let reviewed = policy.admit(place, self.directory);
-        reviewed.map_err(|error| AdminError::bad_request(format!("invalid policy: {error}")))?;
-        let feature = "an action, a resource or a key of this policy";
-        super::extract::require_level(self.view, Level::new(policy.level()), feature)
+        reviewed.map_err(|error| AdminError::bad_request(format!("invalid policy: {error}")))
     }
 
     /// [`Self::check_policy`] for the text of an identity policy.
@@ -176,7 +169,6 @@ async fn edit<T>(
     cluster: &Cluster,
     change: impl Fn(&mut Transaction) -> Result<T, AdminError>,
 ) -> Reply<T> {
-    cluster.require_level_2("managing identities").await?;
     let (admin, env) = (&cluster.admin, Env::real());
     let attempts = async {
         let _turn = admin.identity_edits.lock().await;

@@ -7,13 +7,12 @@ use enfilade_gateway::identity::{OIDC_PROXY, oidc_proxy};
 use enfilade_iam::OidcProvider;
 use enfilade_iam::directory::{OIDC_PROVIDER, ROLE};
 use enfilade_meta::api::document::{DocumentEdit, DocumentKey};
-use enfilade_meta::api::level::Level;
 use http::Uri;
 use serde_json::Value;
 
 use super::{Transaction, check, edit, find, unique_id};
 use crate::api::error::{AdminError, Reply};
-use crate::api::extract::{Cluster, Json, Param, require_level};
+use crate::api::extract::{Cluster, Json, Param};
 use crate::api::routes::Admin;
 use crate::api::table::Access::{Read, Write};
 use crate::api::table::{Route, get, post};
@@ -183,7 +182,6 @@ fn set_proxy(
     let proxy = url.parse::<Proxy>();
     let proxy =
         proxy.map_err(|error| AdminError::bad_request(format!("invalid proxy: {error}")))?;
-    require_level(transaction.view, Level::FOURTH, "a provider's proxy")?;
     let key = DocumentKey::cluster(OIDC_PROXY, &new.name);
     transaction.edits.push(DocumentEdit::put(key, url.clone()));
     Ok(Some(proxy))
@@ -201,8 +199,6 @@ fn set_console(
             new.console_secret.is_some(),
             || "console_auth needs console_secret",
         )?;
-        let feature = "choosing the console's client authentication";
-        require_level(transaction.view, Level::FOURTH, feature)?;
     }
     if new.console_roles.is_empty() {
         let is_plain = new.console_secret.is_none() && new.console_scopes.is_empty();
@@ -213,7 +209,6 @@ fn set_console(
         let _ = transaction.delete(oidc::KIND, &provider.name);
         return Ok(None);
     }
-    transaction.require_level_3("sign-in to the console")?;
     for role in &new.console_roles {
         find(transaction.directory.roles(), ROLE, role)?;
     }

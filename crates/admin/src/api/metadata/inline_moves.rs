@@ -20,7 +20,6 @@ pub(in crate::api) fn routes() -> Vec<Route> {
 }
 
 async fn start(cluster: Cluster, Json(request): Json<InlineMoveRequest>) -> Reply<Job> {
-    cluster.require_level_2("moving inline objects").await?;
     let (view, documents) = (cluster.view().await?, cluster.documents().await?);
     let days = request.days.or_else(|| inline::cold_days(&documents));
     let days = days.unwrap_or(COLD_DAYS_DEFAULT);

@@ -5,7 +5,6 @@ use std::time::Duration;
 use axum::response::{IntoResponse, Response};
 use enfilade_gateway::jobs::{self, JobSpec};
 use enfilade_meta::api::encoding::{decode, encode};
-use enfilade_meta::api::level::Level;
 use enfilade_meta::api::restore::ExportQuery;
 use enfilade_meta::api::root::{RootCommand, RootView};
 use enfilade_placement::{BucketId, Drive, DriveState, EnclosureState};
@@ -154,12 +153,6 @@ async fn gone(
 /// Ends recovery, so that the cluster accepts writes again.
 async fn finish(cluster: Cluster, Json(request): Json<FinishRequest>) -> Reply<Recovery> {
     let view = cluster.view().await?;
-    if request.discard_newer && Level::new(view.level) < Level::THIRD {
-        return Err(AdminError::conflict(
-            "cannot discard data newer than the backup below cluster level 3: finish without \
-             --discard-newer, run `enfilade upgrade finish`, then retry",
-        ));
-    }
     if describe(&cluster).await?.loading {
         return Err(AdminError::conflict(
             "cannot finish the restore: some partitions have not been loaded yet; see `enfilade \
@@ -169,14 +162,11 @@ async fn finish(cluster: Cluster, Json(request): Json<FinishRequest>) -> Reply<R
     if view.is_recovering() && !request.allow_lost_writes && !request.allow_lost_stubs {
         require_complete(&cluster, request.force).await?;
     }
-    if Level::new(view.level) >= Level::THIRD {
-        let recorded = cluster.admin.record_copy(Level::THIRD).await;
-        recorded.map_err(|error| {
-            AdminError::unavailable(format!(
-                "cannot finish the restore of a copy: {error}; retry"
-            ))
-        })?;
-    }
+    cluster.admin.record_copy().await.map_err(|error| {
+        AdminError::unavailable(format!(
+            "cannot finish the restore of a copy: {error}; retry"
+        ))
+    })?;
     let kept = undo::keep_undone(&cluster.admin.services()?).await;
     kept.map_err(AdminError::unavailable)?;
     if request.force && view.is_recovering() {

@@ -1,7 +1,6 @@
 //! Makes this cluster the owner of a tier (PROTOCOLS G).
 
 use enfilade_gateway::remotes::{self, LATER_STATE, OWNER_LEASE, Progress, Remote};
-use enfilade_meta::api::level::Level;
 use enfilade_meta::api::work::Queue;
 use enfilade_meta::bugs::Bug;
 use enfilade_meta::env::Env;
@@ -16,8 +15,7 @@ use crate::model::remotes::{Claim, ClaimRequest};
 
 /// The name under which this cluster may take a tier.
 pub(super) async fn identity(cluster: &Cluster) -> Result<String, AdminError> {
-    let level = Level::new(cluster.view().await?.level);
-    cluster.admin.record_copy(level).await.map_err(|error| {
+    cluster.admin.record_copy().await.map_err(|error| {
         AdminError::unavailable(format!("cannot record that the cluster is a copy: {error}"))
     })?;
     let (root, documents) = (cluster.view().await?, cluster.documents().await?);
@@ -38,11 +36,8 @@ pub(super) async fn claim(
     let us = identity(&cluster).await?;
     let failed = |error: RemoteError| refusal(error.context(format!("cannot claim tier {name}")));
     let (tier, mut owner) = inspect(&cluster, &remote, &request).await.map_err(failed)?;
-    let root = cluster.view().await?;
-    let progress = Progress::of(cluster.metadata.as_ref(), &root, (&remote, &tier), &us);
-    if let Some(progress) = progress.as_ref().filter(|_| owner.as_ref() == Some(&us))
-        && progress.is_behind().await.map_err(failed)?
-    {
+    let progress = Progress::of(cluster.metadata.as_ref(), &remote, &tier, &us);
+    if owner.as_ref() == Some(&us) && progress.is_behind().await.map_err(failed)? {
         owner = Some(LATER_STATE.to_owned());
     }
     // A former owner's document may still name it. Its queues must not resume with the marker.
@@ -58,9 +53,7 @@ pub(super) async fn claim(
     tier.set_marker(&marker).await.map_err(failed)?;
     let mut discarded = 0;
     if remote.owner != marker.owner {
-        if let Some(progress) = progress {
-            progress.overtake(&Env::real()).await.map_err(failed)?;
-        }
+        progress.overtake(&Env::real()).await.map_err(failed)?;
         Env::real().clock.sleep(OWNER_LEASE).await;
         if tier.expected_marker().await.map_err(failed)? != marker {
             return Err(AdminError::conflict(format!(

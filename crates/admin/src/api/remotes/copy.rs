@@ -1,9 +1,7 @@
 //! Separates a copied cluster from its original (PROTOCOLS 4 and G).
 
-use anyhow::Context as _;
 use enfilade_gateway::remotes;
 use enfilade_meta::api::document::{DocumentEdit, DocumentKey};
-use enfilade_meta::api::level::Level;
 use enfilade_meta::api::root::RootCommand;
 use enfilade_meta::env::Env;
 use enfilade_placement::RequestId;
@@ -11,7 +9,7 @@ use enfilade_placement::RequestId;
 use crate::api::routes::Admin;
 
 /// The kind of the document that names the last copy to have skipped identifiers. It is separate
-/// from the copy's id, which is also stored at level 2.
+/// from the copy's id, which a restore stores earlier.
 const SKIPPED: &str = "cluster-copy-skipped";
 
 /// A copy skips between 2^44 and 2^48 stamps: more than its original will use, and by chance far
@@ -27,33 +25,44 @@ fn random_skip(env: &Env, bits: u32) -> u64 {
 }
 
 impl Admin {
-    /// If the cluster is a copy, stores its id, which ends the ownership that it has inherited. At
-    /// level 3 it also skips, once, the bucket ids and stamps that its original may issue.
-    ///
-    /// # Errors
-    /// When the metadata cannot be written.
-    pub async fn record_copy(&self, level: Level) -> anyhow::Result<()> {
-        let Some(id) = self.copy.get() else {
-            return Ok(());
-        };
-        let cache = self.documents().ok().context("the process is starting")?;
-        let (documents, env) = (cache.refresh().await?, Env::real());
-        let lacks = |key: &DocumentKey| documents.get(key).is_none_or(|it| it.body != *id);
-        let key = remotes::copy_key();
-        if lacks(&key) {
-            let edits = vec![DocumentEdit::put(key, id.clone())];
-            cache.edit(&env, edits, None).await??;
-        }
-        let key = DocumentKey::cluster(SKIPPED, "");
-        if level >= Level::THIRD && lacks(&key) {
-            let metadata = self.metadata().ok().context("the process is starting")?;
+    /// If the cluster is a copy, stores its id, which ends the ownership that it has inherited.
+    pub async fn disown_copy(&self) -> anyhow::Result<()> {
+        self.once_for_copy(remotes::copy_key(), async { Ok(()) })
+            .await
+    }
+
+    /// Like [`Self::disown_copy`], and skips the bucket ids and stamps that the original may issue.
+    /// That needs all partitions.
+    pub async fn record_copy(&self) -> anyhow::Result<()> {
+        self.disown_copy().await?;
+        let skip = async {
+            let env = Env::real();
+            let metadata = self.metadata()?;
             let request = RequestId::new(env.random.next_u128());
             let buckets = RootCommand::SkipBucketIds(random_skip(&env, BUCKETS_BITS));
             metadata.root(request, buckets).await??;
             let stamps = random_skip(&env, STAMPS_BITS);
-            metadata.work().skip_stamps(stamps).await?;
+            Ok(metadata.work().skip_stamps(stamps).await?)
+        };
+        self.once_for_copy(DocumentKey::cluster(SKIPPED, ""), skip)
+            .await
+    }
+
+    /// Runs `step` and stores the copy's id under `key`, unless the id is there already.
+    async fn once_for_copy(
+        &self,
+        key: DocumentKey,
+        step: impl Future<Output = anyhow::Result<()>>,
+    ) -> anyhow::Result<()> {
+        let Some(id) = self.copy.get() else {
+            return Ok(());
+        };
+        let cache = self.documents()?;
+        let documents = cache.refresh().await?;
+        if documents.get(&key).is_none_or(|it| it.body != *id) {
+            step.await?;
             let edits = vec![DocumentEdit::put(key, id.clone())];
-            cache.edit(&env, edits, None).await??;
+            cache.edit(&Env::real(), edits, None).await??;
         }
         Ok(())
     }

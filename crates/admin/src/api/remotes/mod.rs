@@ -14,7 +14,7 @@ use enfilade_meta::api::document::{DocumentEdit, Documents};
 use enfilade_meta::api::root::RootRefusal;
 use enfilade_meta::env::Env;
 
-pub(super) use self::registration::{check_storage_class_name, seal_urls};
+pub(super) use self::registration::check_storage_class_name;
 pub(crate) use self::report::findings;
 use super::error::AdminError;
 use super::extract::{Cluster, Json, Param};

@@ -7,7 +7,6 @@ use enfilade_host::parse;
 use enfilade_meta::api::class::CLASS_KIND;
 use enfilade_meta::api::document::{DocumentEdit, Documents};
 use enfilade_meta::api::key::ObjectKey;
-use enfilade_meta::api::level::Level;
 use enfilade_meta::api::residency::RemoteId;
 use enfilade_meta::api::root::{RootRefusal, RootView};
 use enfilade_meta::env::Env;
@@ -41,8 +40,6 @@ pub(super) async fn add(
     };
     let noun = of.noun();
     check_name(of, name)?;
-    cluster.require_level_2(&format!("a {noun}")).await?;
-    check_level(&cluster, &settings).await?;
     let failed = |error: RemoteError| refusal(error.context(format!("cannot add {noun} {name}")));
     let location = location(url).map_err(failed)?;
     let kind = match (of, &location) {
@@ -54,7 +51,7 @@ pub(super) async fn add(
     let mut remote = Remote::new(id, name, kind, location.into());
     apply(&cluster, &mut remote, &settings).map_err(failed)?;
     if settings.options.show_offline.is_none() && remote.archives() {
-        remote.options.shows_offline = Level::new(cluster.view().await?.level) >= Level::FOURTH;
+        remote.options.shows_offline = true;
     }
     check_unique(&*cluster.documents().await?, &remote)?;
     match kind {
@@ -66,7 +63,9 @@ pub(super) async fn add(
         }
         _ => probe(&cluster, &mut remote).await.map_err(failed)?,
     }
-    seal_url(&cluster, &mut remote).await?;
+    remote
+        .seal_url(&cluster.admin.keyring)
+        .map_err(AdminError::unavailable)?;
     insert(&cluster, &remote).await?;
     report::one(&cluster, &remote).await
 }
@@ -100,7 +99,6 @@ pub(super) async fn update(
     if settings.name.as_ref().is_some_and(|new| *new != name) {
         return Err(AdminError::bad_request("a remote cannot be renamed"));
     }
-    check_level(&cluster, &settings).await?;
     let context = format!("cannot update {} {name}", of.noun());
     let failed = |error: RemoteError| refusal(error.context(&context));
     let mut remote = old.clone();
@@ -121,45 +119,11 @@ pub(super) async fn update(
             remote = probed;
         }
     }
-    seal_url(&cluster, &mut remote).await?;
+    remote
+        .seal_url(&cluster.admin.keyring)
+        .map_err(AdminError::unavailable)?;
     store(&cluster, &remote, revision).await?;
     report::one(&cluster, &remote).await
-}
-
-/// Seals the URL of a webhook, unless an older gateway may need it. Returns whether it did.
-async fn seal_url(cluster: &Cluster, remote: &mut Remote) -> Result<bool, AdminError> {
-    if Level::new(cluster.view().await?.level) < Level::THIRD {
-        return Ok(false);
-    }
-    let sealed = remote.seal_url(&cluster.admin.keyring);
-    sealed.map_err(AdminError::unavailable)
-}
-
-/// Seals the URLs that were stored below level 3.
-pub(in crate::api) async fn seal_urls(cluster: &Cluster) -> Result<(), AdminError> {
-    let documents = cluster.documents().await?;
-    for mut remote in remotes::all(&documents) {
-        let revision = documents.get(&remote.key()).map_or(0, |it| it.revision);
-        if seal_url(cluster, &mut remote).await? {
-            store(cluster, &remote, revision).await?;
-        }
-    }
-    Ok(())
-}
-
-async fn check_level(cluster: &Cluster, settings: &RemoteSettings) -> Result<(), AdminError> {
-    if settings.erase_days.is_some() {
-        cluster.require_level(Level::FOURTH, "--erase-days").await?;
-    }
-    if settings.options.show_offline == Some(true)
-        || settings.options.prices.contains_key("restored")
-    {
-        return cluster.require_level(Level::FOURTH, "this setting").await;
-    }
-    match settings.options.is_empty() {
-        true => Ok(()),
-        false => cluster.require_level(Level::THIRD, "this setting").await,
-    }
 }
 
 /// A failed probe is the request's fault, not the cluster's, so it is never a 5xx.
@@ -309,7 +273,7 @@ async fn probe(cluster: &Cluster, remote: &mut Remote) -> Result<(), RemoteError
             let facts = tokio::try_join!(cluster.view(), cluster.documents());
             let (root, documents) = facts.map_err(|_| metadata_unavailable())?;
             match tier.expected_marker().await?.owner == remotes::identity(&root, &documents) {
-                true => probe_writes(cluster, &root, remote).await,
+                true => probe_writes(cluster, remote).await,
                 false => holds_copies(&tier).await.map(drop),
             }
         }
@@ -321,19 +285,13 @@ async fn probe(cluster: &Cluster, remote: &mut Remote) -> Result<(), RemoteError
 }
 
 /// Tests the requests of a tier, and records the checksum that its provider enforces.
-async fn probe_writes(
-    cluster: &Cluster,
-    root: &RootView,
-    remote: &mut Remote,
-) -> Result<(), RemoteError> {
+async fn probe_writes(cluster: &Cluster, remote: &mut Remote) -> Result<(), RemoteError> {
     let (keyring, nonce) = (&cluster.admin.keyring, Env::real().random.next_u128());
     let tier = remote.open_unmarked(keyring)?;
     tier.probe(nonce).await?;
-    if Level::new(root.level) >= Level::THIRD {
-        remote.options.checksum = tier.probe_checksum(nonce).await?;
-        remote.open_unmarked(keyring)?.probe_class(nonce).await?;
-    }
-    Ok(())
+
+    remote.options.checksum = tier.probe_checksum(nonce).await?;
+    remote.open_unmarked(keyring)?.probe_class(nonce).await
 }
 
 fn metadata_unavailable() -> RemoteError {
@@ -354,11 +312,11 @@ async fn adopt(
     }
     let marker = tier.marker().await?;
     let used = holds_copies(&tier).await?;
-    if !used && remote.is_cloud() && Level::new(root.level) >= Level::FOURTH {
+    if !used && remote.is_cloud() {
         remote.options.erase_days.get_or_insert(ERASE_DAYS_NEW);
     }
     if marker.as_ref().is_none_or(|marker| marker.owner == us) {
-        probe_writes(cluster, root, remote).await?;
+        probe_writes(cluster, remote).await?;
         check_outside(cluster, root, location, &tier).await?;
     }
     if let Some(marker) = marker {

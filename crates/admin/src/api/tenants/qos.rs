@@ -111,7 +111,6 @@ async fn edit(
     tenant: &TenantName,
     decide: impl Fn(Option<QosPolicy>, &[TenantPolicy]) -> Result<Option<QosPolicy>, AdminError>,
 ) -> Reply<TenantPolicy> {
-    cluster.require_level_2("QoS").await?;
     for _ in 0..ATTEMPTS_MAX {
         let (documents, view) = (cluster.documents().await?, cluster.view().await?);
         let key = key(&view, &documents, tenant)?;

@@ -46,7 +46,6 @@ struct Snapshot<'a> {
 
 impl<'a> Snapshot<'a> {
     async fn read(cluster: &'a Cluster) -> Result<Self, AdminError> {
-        cluster.require_level_2("managing quotas").await?;
         Ok(Self {
             admin: &cluster.admin,
             view: timeout(FACTS_TIMEOUT, cluster.view()).await??,

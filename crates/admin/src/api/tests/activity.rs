@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use enfilade_gateway::access::{AccessObserver as _, AccessRecord};
-use enfilade_meta::api::level::Level;
 use serde_json::json;
 
 use super::directory::{run, targets};
@@ -22,7 +21,7 @@ fn observe(admin: &Admin, bucket: &str, time_ms: u64, status: u16) {
 
 #[tokio::test(start_paused = true)]
 async fn a_monitor_sees_users_and_buckets_but_no_keys() {
-    let [admin, _] = processes(Level::SECOND, AdminAccess::default());
+    let [admin, _] = processes(AdminAccess::default());
     let monitor = add_user(&admin, "watcher", Some("monitor")).await;
     let tenant = add_user(&admin, "tenant", None).await;
     let (token, root) = (admin.transport.credentials(), admin.credentials.clone());

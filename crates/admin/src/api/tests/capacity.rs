@@ -1,6 +1,5 @@
 //! The capacity history of a running cluster.
 
-use enfilade_meta::api::level::Level;
 use enfilade_meta::env::Env;
 
 use super::identity::processes;
@@ -8,7 +7,7 @@ use super::{AdminAccess, as_root};
 
 #[tokio::test(start_paused = true)]
 async fn a_cluster_samples_once_a_day_and_then_forecasts() {
-    let [admin, _] = processes(Level::FOURTH, AdminAccess::default());
+    let [admin, _] = processes(AdminAccess::default());
     let metadata = admin.metadata().unwrap();
     assert!(admin.monitor.confirm(metadata.as_ref()).await);
     let growth = async || admin.status().await.growth.unwrap();

@@ -1,6 +1,5 @@
 //! Refusals and permissions of the routes of classes and labels, in a cluster without drives.
 
-use enfilade_meta::api::level::Level;
 use serde_json::json;
 
 use super::identity::{add_user, post, processes};
@@ -8,7 +7,7 @@ use super::{AdminAccess, as_root, send};
 
 #[tokio::test(start_paused = true)]
 async fn a_refused_request_gives_the_reason_and_changes_nothing() {
-    let [admin, _] = processes(Level::SECOND, AdminAccess::default());
+    let [admin, _] = processes(AdminAccess::default());
     let before = as_root(&admin, "GET classes", "").await.json();
     let add = |field: &str, value| ("classes", json!({"name": "A", field: value}));
     let label = |body| ("labels", body);
@@ -70,24 +69,8 @@ async fn a_refused_request_gives_the_reason_and_changes_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn level_1_lists_the_built_in_class_and_refuses_changes() {
-    let [admin, _] = processes(Level::FIRST, AdminAccess::default());
-    let list = as_root(&admin, "GET classes", "").await.json();
-    assert_eq!(list["classes"][0]["profile"], "2+2");
-    for (route, body) in [
-        ("classes", json!({"name": "A"})),
-        ("classes/STANDARD", json!({"compression": "zstd"})),
-        ("labels", json!({"label": "a", "enclosures": [1]})),
-    ] {
-        let response = post(&admin, route, body).await;
-        assert_eq!(response.error(), 409);
-        assert!(response.json().to_string().contains("upgrade finish"));
-    }
-}
-
-#[tokio::test(start_paused = true)]
 async fn a_monitor_sees_the_change_of_an_administrator_but_makes_none() {
-    let [first, second] = processes(Level::SECOND, AdminAccess::default());
+    let [first, second] = processes(AdminAccess::default());
     let watcher = add_user(&first, "watcher", Some("monitor")).await;
     post(&first, "classes/STANDARD", json!({"compression": "zstd"})).await;
     let as_watcher = async |line| send(&second, Some(&watcher), line, "").await;

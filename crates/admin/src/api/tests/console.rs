@@ -7,7 +7,6 @@ use base64::engine::general_purpose::STANDARD;
 use enfilade_gateway::kms::Kms;
 use enfilade_gateway::{Gateway, GatewaySettings};
 use enfilade_host::credentials::RootCredentials;
-use enfilade_meta::api::level::Level;
 use enfilade_meta::env::Env;
 use enfilade_meta::testing::pace;
 use enfilade_placement::{ClusterId, Incarnation};
@@ -91,7 +90,7 @@ impl Browser {
 }
 
 fn cluster() -> Arc<Admin> {
-    let [admin, _] = processes(Level::SECOND, AdminAccess::default());
+    let [admin, _] = processes(AdminAccess::default());
     admin
 }
 

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use enfilade_meta::api::MetadataClient;
-use enfilade_meta::api::level::Level;
 use enfilade_meta::api::memory::MemoryMetadata;
 use enfilade_meta::api::root::{Addresses, BootstrapParams};
 use enfilade_meta::env::Env;
@@ -29,8 +28,7 @@ async fn first_process(addresses: Addresses, role: ProcessRole) -> Arc<Admin> {
         open_volumes: 1,
         replicas: vec![id],
     };
-    let metadata: Arc<dyn MetadataClient> =
-        Arc::new(MemoryMetadata::born_at(params, env.clone(), Level::SECOND));
+    let metadata: Arc<dyn MetadataClient> = Arc::new(MemoryMetadata::born(params, env.clone()));
     let address = addresses.admin.clone();
     let joined = join(&*metadata, &env, Some(id), ChainId::new(2), addresses);
     joined.await.unwrap();

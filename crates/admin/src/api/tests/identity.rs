@@ -6,7 +6,6 @@ use enfilade_crypto::DataKey;
 use enfilade_host::credentials::RootCredentials;
 use enfilade_meta::api::MetadataClient;
 use enfilade_meta::api::command::Versioning;
-use enfilade_meta::api::level::Level;
 use enfilade_meta::api::memory::MemoryMetadata;
 use enfilade_meta::api::root::{BootstrapParams, RootCommand};
 use enfilade_meta::env::Env;
@@ -20,7 +19,7 @@ use super::{Admin, AdminAccess, Received, as_root, call, send, starting, startin
 use crate::signature::{Message, Signer};
 
 /// Two processes of one cluster.
-pub(super) fn processes(level: Level, access: AdminAccess) -> [Arc<Admin>; 2] {
+pub(super) fn processes(access: AdminAccess) -> [Arc<Admin>; 2] {
     let params = BootstrapParams {
         cluster: ClusterId::new(1),
         profile: Profile::new(2, 2).unwrap(),
@@ -28,8 +27,7 @@ pub(super) fn processes(level: Level, access: AdminAccess) -> [Arc<Admin>; 2] {
         open_volumes: 1,
         replicas: vec![EnclosureId::new(1)],
     };
-    let metadata: Arc<dyn MetadataClient> =
-        Arc::new(MemoryMetadata::born_at(params, Env::real(), level));
+    let metadata: Arc<dyn MetadataClient> = Arc::new(MemoryMetadata::born(params, Env::real()));
     [(); 2].map(|()| {
         let admin = starting_with(access);
         assert!(admin.metadata.set(Arc::clone(&metadata)).is_ok());
@@ -181,7 +179,7 @@ async fn policies_decide_what_a_user_may_administer() {
         open_metrics: false,
         ..AdminAccess::default()
     };
-    let [first, second] = processes(Level::SECOND, access);
+    let [first, second] = processes(access);
     let reads = [
         "GET /admin/v1/users",
         "GET /admin/v1/settings",
@@ -217,7 +215,7 @@ async fn policies_decide_what_a_user_may_administer() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn concurrent_edits_lose_nothing_and_keys_stay_unique() {
-    let admins = processes(Level::SECOND, AdminAccess::default());
+    let admins = processes(AdminAccess::default());
     add_user(&admins[0], "alice", None).await;
     let race = async |route: &'static str, body: fn(usize) -> Value| {
         let tasks = (0..24).map(|index| {
@@ -312,7 +310,7 @@ fn refused_edits(root: &str, all: &str) -> Vec<(&'static str, Value, &'static st
 
 #[tokio::test(start_paused = true)]
 async fn a_refused_edit_names_its_cause_and_changes_nothing() {
-    let [admin, _] = processes(Level::SECOND, AdminAccess::default());
+    let [admin, _] = processes(AdminAccess::default());
     add_user(&admin, "alice", None).await;
     let all = r#"{"Statement": {"Effect": "Allow", "Action": "*", "Resource": "*"}}"#;
     post(&admin, "policies", json!({"name": "p", "document": all})).await;
@@ -335,18 +333,7 @@ async fn a_refused_edit_names_its_cause_and_changes_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn users_need_level_2() {
-    let [admin, _] = processes(Level::FIRST, AdminAccess::default());
-    let error = post(&admin, "users", json!({"name": "alice"}))
-        .await
-        .json()
-        .to_string();
-    assert!(error.contains("enfilade upgrade finish"), "{error}");
-    assert_eq!(as_root(&admin, "GET users", "").await.json(), json!([]));
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_providers_proxy_and_client_authentication_need_level_4() {
+async fn a_providers_proxy_and_client_authentication_are_stored_and_replaced() {
     let trust = json!({"Statement": {
         "Effect": "Allow", "Action": "sts:AssumeRole", "Principal": {"AWS": "000000000000"},
     }});
@@ -360,22 +347,16 @@ async fn a_providers_proxy_and_client_authentication_need_level_4() {
         body[field] = value.into();
         body
     };
-    let [old, _] = processes(Level::THIRD, AdminAccess::default());
-    let [new, _] = processes(Level::FOURTH, AdminAccess::default());
-    for admin in [&old, &new] {
-        assert_eq!(post(admin, "roles", role.clone()).await.status, 200);
-    }
+    let [new, _] = processes(AdminAccess::default());
+    assert_eq!(post(&new, "roles", role).await.status, 200);
     let add = async |admin: &Arc<Admin>, body: Value| post(admin, "oidc-providers", body).await;
     let listed = async || as_root(&new, "GET oidc-providers", "").await.json();
     for (field, value) in [("console_auth", "basic"), ("proxy", "http://proxy:3128/")] {
-        let error = add(&old, with(field, value)).await.json().to_string();
-        assert!(error.contains("feature level 4"), "{error}");
         assert_eq!(add(&new, with(field, value)).await.status, 200);
         assert_eq!(listed().await[0][field], value);
         assert_eq!(add(&new, plain.clone()).await.status, 200);
         assert!(listed().await[0][field].is_null());
     }
-    assert_eq!(add(&old, plain.clone()).await.status, 200);
     let refused = add(&new, with("proxy", "http://a:hunter2@proxy:1")).await;
     let error = refused.json().to_string();
     assert!(
@@ -386,7 +367,7 @@ async fn a_providers_proxy_and_client_authentication_need_level_4() {
 
 #[tokio::test(start_paused = true)]
 async fn a_reused_name_inherits_no_grant() {
-    let [admin, _] = processes(Level::SECOND, AdminAccess::default());
+    let [admin, _] = processes(AdminAccess::default());
     let grant = |name: &str, action: &str| {
         let arn = format!("arn:aws:iam::{}:{name}", enfilade_iam::ROOT_ACCOUNT);
         json!({"Effect": "Allow", "Principal": {"AWS": arn}, "Action": action})

@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use enfilade_host::credentials::RootCredentials;
 use enfilade_iam::{ROOT_ACCOUNT, Request};
-use enfilade_meta::api::level::Level;
 use enfilade_meta::api::root::RootCommand;
 use enfilade_placement::RequestId;
 use serde_json::{Value, json};
@@ -14,8 +13,8 @@ use super::{Admin, AdminAccess, as_root, send};
 
 const LATER: &str = "2999-01-01T00:00:00Z";
 
-fn cluster(level: Level) -> Arc<Admin> {
-    let [admin, _] = processes(level, AdminAccess::default());
+fn cluster() -> Arc<Admin> {
+    let [admin, _] = processes(AdminAccess::default());
     admin
 }
 
@@ -66,7 +65,7 @@ async fn reads(admin: &Admin, key: &str, bucket: &str, now_s: i64) -> bool {
 
 #[tokio::test(start_paused = true)]
 async fn a_limited_key_cannot_obtain_other_credentials() {
-    let admin = cluster(Level::FOURTH);
+    let admin = cluster();
     add_user(&admin, "ann", Some("admin")).await;
     let all = policy("Allow", "admin:*", "*");
     for new in [
@@ -90,7 +89,7 @@ async fn a_limited_key_cannot_obtain_other_credentials() {
 
 #[tokio::test(start_paused = true)]
 async fn limits_survive_a_rotation_but_not_a_removal() {
-    let admin = cluster(Level::FOURTH);
+    let admin = cluster();
     add_user(&admin, "ann", Some("admin")).await;
     let one = policy("Allow", "s3:*", "arn:aws:s3:::one/*");
     let new = json!({"user": "ann", "access_key": "first", "expires": LATER, "policy": one});
@@ -138,20 +137,8 @@ fn request() -> Value {
 }
 
 #[tokio::test(start_paused = true)]
-async fn limits_and_imports_need_level_4() {
-    let admin = cluster(Level::THIRD);
-    add_user(&admin, "cy", None).await;
-    let key = json!({"user": "cy", "expires": LATER});
-    assert_eq!(post(&admin, "keys", key).await.error(), 409);
-    assert_eq!(
-        post(&admin, "identity-imports", request()).await.error(),
-        409
-    );
-}
-
-#[tokio::test(start_paused = true)]
 async fn a_repeated_import_takes_over_changes_and_revocations() {
-    let (admin, mut request) = (cluster(Level::FOURTH), request());
+    let (admin, mut request) = (cluster(), request());
     request["dry_run"] = json!(true);
     let before = revision(&admin).await;
     let plan = ok(&admin, "identity-imports", request.clone()).await;
@@ -200,7 +187,7 @@ async fn a_repeated_import_takes_over_changes_and_revocations() {
 
 #[tokio::test(start_paused = true)]
 async fn an_import_opens_nothing_that_the_cluster_already_has() {
-    let admin = cluster(Level::FOURTH);
+    let admin = cluster();
     let bucket = RootCommand::CreateBucket {
         name: "payroll".to_owned(),
         owner: format!("account:{ROOT_ACCOUNT}"),
@@ -236,7 +223,7 @@ async fn an_import_opens_nothing_that_the_cluster_already_has() {
 
 #[tokio::test(start_paused = true)]
 async fn a_second_source_is_closed_to_the_users_of_the_first() {
-    let admin = cluster(Level::FOURTH);
+    let admin = cluster();
     ok(&admin, "identity-imports", request()).await;
     assert!(reads(&admin, "bob", "second", 0).await);
     let second = json!({"source": "other", "buckets": ["second"], "identities": {}});
@@ -248,7 +235,7 @@ async fn a_second_source_is_closed_to_the_users_of_the_first() {
 
 #[tokio::test(start_paused = true)]
 async fn an_import_is_atomic_and_needs_the_permissions_of_its_parts() {
-    let (admin, mut request) = (cluster(Level::FOURTH), request());
+    let (admin, mut request) = (cluster(), request());
     let key = add_user(&admin, "cy", Some("admin")).await;
     let document = policy("Deny", "admin:Write", "arn:enfilade:admin:::keys");
     ok(

@@ -1,6 +1,5 @@
 //! The setting and the job that move inline objects, against an in-memory metadata service.
 
-use enfilade_meta::api::level::Level;
 use serde_json::json;
 
 use super::identity::{add_user, post, processes};
@@ -8,11 +7,11 @@ use super::{AdminAccess, as_root, send};
 
 #[tokio::test(start_paused = true)]
 async fn the_age_is_stored_and_survives_changes_to_other_settings() {
-    let [first, second] = processes(Level::SECOND, AdminAccess::default());
-    let shown = async || as_root(&second, "GET settings?all", "").await.json();
+    let [first, second] = processes(AdminAccess::default());
+    let shown = async || as_root(&second, "GET settings", "").await.json();
     assert_eq!(shown().await["inline_days"], 30);
     for days in [json!(0), json!("off"), json!(36_500), json!(30)] {
-        let set = post(&first, "settings?all", json!({"inline_days": days})).await;
+        let set = post(&first, "settings", json!({"inline_days": days})).await;
         assert_eq!(set.json()["inline_days"], days);
         let other = post(&first, "settings", json!({"lifecycle_day_seconds": 60})).await;
         assert_eq!(other.status, 200);
@@ -22,10 +21,10 @@ async fn the_age_is_stored_and_survives_changes_to_other_settings() {
 
 #[tokio::test(start_paused = true)]
 async fn a_refused_request_gives_the_reason_and_changes_nothing() {
-    let [admin, _] = processes(Level::SECOND, AdminAccess::default());
+    let [admin, _] = processes(AdminAccess::default());
     let state = async || {
         let jobs = as_root(&admin, "GET jobs", "").await.json();
-        (as_root(&admin, "GET settings?all", "").await.json(), jobs)
+        (as_root(&admin, "GET settings", "").await.json(), jobs)
     };
     let before = state().await;
     let too_old = json!({"inline_days": 36_501, "lifecycle_day_seconds": 1, "repair_rate": 1});
@@ -51,24 +50,8 @@ async fn a_refused_request_gives_the_reason_and_changes_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn level_1_refuses_both_and_shows_only_the_settings_of_version_1() {
-    let [admin, _] = processes(Level::FIRST, AdminAccess::default());
-    let before = as_root(&admin, "GET settings?all", "").await.json();
-    assert_eq!(before.as_object().unwrap().len(), 5, "{before}");
-    for (route, body) in [
-        ("settings", json!({"inline_days": 1, "repair_rate": 1})),
-        ("inline-moves", json!({})),
-    ] {
-        let response = post(&admin, route, body).await;
-        assert_eq!(response.error(), 409);
-        assert!(response.json().to_string().contains("upgrade finish"));
-    }
-    assert_eq!(as_root(&admin, "GET settings?all", "").await.json(), before);
-}
-
-#[tokio::test(start_paused = true)]
 async fn only_an_administrator_starts_the_job_even_while_the_setting_is_off() {
-    let [admin, _] = processes(Level::SECOND, AdminAccess::default());
+    let [admin, _] = processes(AdminAccess::default());
     post(&admin, "settings", json!({"inline_days": "off"})).await;
     let watcher = add_user(&admin, "watcher", Some("monitor")).await;
     let refused = send(&admin, Some(&watcher), "POST /admin/v1/inline-moves", "").await;
@@ -76,15 +59,4 @@ async fn only_an_administrator_starts_the_job_even_while_the_setting_is_off() {
     let job = post(&admin, "inline-moves", json!({"dry_run": true})).await;
     let job = job.json();
     assert!(job["kind"] == "inline" && job["dry_run"] == true, "{job}");
-}
-
-/// The command line of version 1 rejects a response with other fields.
-#[tokio::test(start_paused = true)]
-async fn level_2_shows_its_settings_only_on_request() {
-    let [admin, _] = processes(Level::SECOND, AdminAccess::default());
-    let set = post(&admin, "settings", json!({"repair_rate": 1 << 20})).await;
-    for response in [set.json(), as_root(&admin, "GET settings", "").await.json()] {
-        assert_eq!(response["repair_rate"], 1 << 20);
-        assert_eq!(response.as_object().unwrap().len(), 5, "{response}");
-    }
 }

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use enfilade_gateway::tiering::rules::{Policy, Rule};
 use enfilade_meta::api::command::Versioning;
-use enfilade_meta::api::level::Level;
 use enfilade_meta::api::root::RootCommand;
 use enfilade_placement::RequestId;
 use serde_json::{Value, json};
@@ -15,7 +14,7 @@ use super::{Admin, AdminAccess, as_root};
 
 /// A cluster whose bucket `media` has these documents.
 async fn cluster(documents: &[(&str, &str)]) -> Arc<Admin> {
-    let [admin, _] = processes(Level::NEWEST, AdminAccess::default());
+    let [admin, _] = processes(AdminAccess::default());
     let owned = |(kind, body): &(&str, &str)| ((*kind).to_owned(), (*body).to_owned().into());
     let bucket = RootCommand::CreateBucketWith {
         name: "media".to_owned(),

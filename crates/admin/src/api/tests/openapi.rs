@@ -8,7 +8,6 @@ use std::path::Path;
 use std::sync::{Arc, LazyLock};
 
 use enfilade_crypto::DataKey;
-use enfilade_meta::api::level::Level;
 use enfilade_meta::api::root::RootCommand;
 use enfilade_placement::{DriveId, EnclosureId, Generation, RequestId};
 use serde_json::{Value, json};
@@ -148,7 +147,7 @@ async fn the_served_description_is_complete() {
 
 #[tokio::test(start_paused = true)]
 async fn the_described_permissions_are_enforced() {
-    let [admin, _] = processes(Level::SECOND, AdminAccess::default());
+    let [admin, _] = processes(AdminAccess::default());
     let nobody = add_user(&admin, "nobody", None).await;
     let peer = admin.transport.credentials();
     let (mut unusual, mut for_peers) = (Vec::new(), Vec::new());

@@ -2,7 +2,6 @@
 
 use enfilade_gateway::jobs::{self, JobSpec};
 use enfilade_gateway::remotes::{self, Remote};
-use enfilade_meta::api::level::Level;
 use enfilade_meta::env;
 
 use super::tier_moves::find_tier;
@@ -34,8 +33,6 @@ async fn audit(
 ) -> Reply<Audit> {
     if sample && quick {
         return Err(AdminError::bad_request("choose either quick or sample"));
-    } else if sample {
-        cluster.require_level(Level::THIRD, "a sample").await?;
     }
     let (remote, owner) = reachable_tier(&cluster, &name).await?;
     let (root, documents) = (cluster.view().await?, cluster.documents().await?);
@@ -70,7 +67,6 @@ async fn recover(
 
 /// A tier and the owner in its marker. A job would wait for a tier that is down, so this fails.
 async fn reachable_tier(cluster: &Cluster, name: &str) -> Result<(Remote, String), AdminError> {
-    cluster.require_level_2("tiering").await?;
     let remote = find_tier(&*cluster.documents().await?, Some(name))?;
     let (tier, keyring) = (remote.clone(), cluster.admin.keyring.clone());
     // Opening reads the system's certificates.

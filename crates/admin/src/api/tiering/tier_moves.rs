@@ -6,7 +6,6 @@ use enfilade_gateway::search;
 use enfilade_host::parse;
 use enfilade_meta::api::document::Documents;
 use enfilade_meta::api::key::KEY_LEN_MAX;
-use enfilade_meta::api::level::Level;
 use enfilade_meta::api::search::{Condition, Filter};
 use enfilade_meta::env::{self, Env};
 
@@ -27,7 +26,6 @@ pub(in crate::api) fn routes() -> Vec<Route> {
 }
 
 async fn start(cluster: Cluster, Json(request): Json<TierMoveRequest>) -> Reply<Job> {
-    cluster.require_level_2("tiering").await?;
     let is_recall = request.action == MoveAction::Recall;
     if request.drop_remote && !is_recall {
         return Err(AdminError::bad_request(
@@ -54,7 +52,7 @@ async fn start(cluster: Cluster, Json(request): Json<TierMoveRequest>) -> Reply<
         )));
     }
     let condition = match &request.expression {
-        Some(expression) => Some(condition(view.level, &documents, expression).await?),
+        Some(expression) => Some(condition(&documents, expression).await?),
         None => None,
     };
     let spec = JobSpec::Move {
@@ -72,27 +70,17 @@ async fn start(cluster: Cluster, Json(request): Json<TierMoveRequest>) -> Reply<
 }
 
 /// Validates the expression of a job. A blank one, as from an unset variable, would move all.
-async fn condition(
-    level: u32,
-    documents: &Documents,
-    expression: &str,
-) -> Result<Condition, AdminError> {
+async fn condition(documents: &Documents, expression: &str) -> Result<Condition, AdminError> {
     if expression.trim().is_empty() {
         let text = "the search expression is empty; omit it to move every object";
         return Err(AdminError::bad_request(text));
     }
     let typed = search::condition(documents, expression, Env::real().clock.wall_ms());
-    let check = move || match Filter::of_typed(&typed).map_err(AdminError::bad_request)? {
-        (filter, _) if filter.needs_level_3() && Level::new(level) < Level::THIRD => {
-            Err(AdminError::conflict(search::NEEDS_LEVEL_3))
-        }
-        (filter, _) if filter.needs_level_4() && Level::new(level) < Level::FOURTH => {
-            Err(AdminError::conflict(search::NEEDS_LEVEL_4))
-        }
-        (_, condition) => Ok(condition),
-    };
-    let checked = env::spawn_blocking(check).await;
-    checked.map_err(AdminError::internal)?
+    let checked = env::spawn_blocking(move || Filter::of_typed(&typed)).await;
+    let (_, condition) = checked
+        .map_err(AdminError::internal)?
+        .map_err(AdminError::bad_request)?;
+    Ok(condition)
 }
 
 /// The tier with this name, or the only one.

@@ -70,7 +70,6 @@ async fn change(
         }
         Change::Remove(old) | Change::Unpin(old) => old.prefix = parse::unescape(&old.prefix),
     }
-    cluster.require_level_2("tiering").await?;
     let (name, prefix) = request.change.target();
     let view = timeout(FACTS_TIMEOUT, cluster.view()).await??;
     let (bucket, profile) = (bucket_id(&view, name)?, view.profile);
@@ -402,7 +401,6 @@ async fn set_watermarks(
     cluster: Cluster,
     Json(request): Json<model::SetWatermarks>,
 ) -> Reply<model::Watermarks> {
-    cluster.require_level_2("tiering").await?;
     let edits = |now: &Documents| Ok(Watermarks::edits(Some(resolve_watermarks(now, &request)?)));
     store(&cluster, edits).await?;
     watermarks(cluster).await
@@ -412,7 +410,6 @@ async fn preview_watermarks(
     cluster: Cluster,
     Json(request): Json<model::SetWatermarks>,
 ) -> Reply<Job> {
-    cluster.require_level_2("tiering").await?;
     let documents = cluster.documents().await?;
     let Watermarks { high, low, tier } = resolve_watermarks(&documents, &request)?;
     let spec = JobSpec::SpillPreview { high, low, tier };
@@ -422,7 +419,6 @@ async fn preview_watermarks(
 }
 
 async fn remove_watermarks(cluster: Cluster) -> Reply<model::Watermarks> {
-    cluster.require_level_2("tiering").await?;
     store(&cluster, |_| Ok(Watermarks::edits(None))).await?;
     watermarks(cluster).await
 }

@@ -54,9 +54,9 @@ pub struct NasChanges {
 pub struct NasBackup {
     /// The milliseconds since it began; `null` if there is none, or the cluster is recovering.
     pub age_ms: Option<u64>,
-    /// The Unix time, in milliseconds, by which data may be erased; `null` below cluster level 4.
+    /// The Unix time, in milliseconds, by which data may be erased.
     #[serde(default)]
-    pub agreed_ms: Option<u64>,
+    pub agreed_ms: u64,
 }
 
 /// A volume's report that its server runs, or has stopped cleanly.

@@ -41,9 +41,9 @@ pub struct JoinTokenInfo {
 #[derive(Serialize, Deserialize, ToSchema)]
 pub struct IssuedJoinToken {
     pub token: String,
-    /// Its name in `cluster token list`; `null` below level 3.
+    /// Its name in `cluster token list`.
     #[serde(default)]
-    pub id: Option<String>,
+    pub id: String,
     /// The admin port that a joining host contacts, `host:port`.
     pub address: String,
     /// The end of the token's validity, in Unix milliseconds.

@@ -2,7 +2,6 @@
 
 use enfilade_gateway::reencode::space_of;
 use enfilade_meta::api::class::{Class, Compression};
-use enfilade_meta::api::level::Level;
 use enfilade_placement::Profile;
 use enfilade_placement::intent::overhead;
 
@@ -23,7 +22,7 @@ pub(super) fn find(review: &ClassReview<'_>, classes: &[ClassInfo]) -> Vec<Class
     let mut taken = review.taken_names();
     let suggest = |info: &ClassInfo| {
         let class = review.catalog.get(&info.name)?;
-        let widens = info.default && Level::new(review.view.level) >= Level::FOURTH;
+        let widens = info.default;
         let in_use = info.stored_bytes >= STORED_MIN && !info.buckets.is_empty();
         if !(widens || in_use) || review.is_degraded() {
             return None;

@@ -238,8 +238,6 @@ fn size_units_are_those_of_the_command_line() {
             let bytes: enfilade_placement::units::ByteSize = size.parse().unwrap();
             let expression = format!("{size} = {}", bytes.get());
             assert!(matches(&expression, &clip()), "{expression}");
-            let is_new = !unit.ends_with(['b', 'B']);
-            assert_eq!(filter(&expression).unwrap().needs_level_4(), is_new);
         }
     }
 }

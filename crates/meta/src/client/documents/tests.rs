@@ -54,15 +54,15 @@ fn key(n: u32) -> DocumentKey {
 }
 
 #[tokio::test(start_paused = true)]
-async fn level_1_has_no_documents_and_refuses_edits_until_it_is_raised() {
+async fn a_cluster_below_the_floor_refuses_edits_until_it_is_raised() {
     let env = Env::seeded(1);
     let service = service(Level::FIRST, &env);
     let cache = DocumentCache::new(service.clone());
     assert_eq!(cache.refresh().await.unwrap().revision(), 0);
     let edits = || vec![DocumentEdit::put(key(0), "body")];
     let error = cache.edit(&env, edits(), None).await.unwrap_err();
-    assert!(error.to_string().contains("`enfilade upgrade finish`"));
-    let raise = RootCommand::RaiseLevel { to: Level::SECOND };
+    assert!(error.to_string().contains("stop every process"));
+    let raise = RootCommand::RaiseLevel { to: Level::FLOOR };
     let raised = service.root(RequestId::new(1), raise).await;
     raised.unwrap().unwrap();
     let documents = cache.edit(&env, edits(), None).await.unwrap().unwrap();
@@ -72,7 +72,7 @@ async fn level_1_has_no_documents_and_refuses_edits_until_it_is_raised() {
 #[tokio::test(start_paused = true)]
 async fn a_cache_older_than_the_history_reloads_a_consistent_snapshot() {
     let env = Env::seeded(2);
-    let service = service(Level::SECOND, &env);
+    let service = service(Level::FLOOR, &env);
     let writer = DocumentCache::new(service.clone());
     let write = async |edits| writer.edit(&env, edits, None).await.unwrap().unwrap();
     // One atomic edit of keys in the first and the last page, between the two.
@@ -103,7 +103,7 @@ async fn a_cache_older_than_the_history_reloads_a_consistent_snapshot() {
 #[tokio::test(start_paused = true)]
 async fn edits_do_not_clone_the_snapshot_and_are_listed_while_they_are_recent() {
     let env = Env::seeded(3);
-    let cache = DocumentCache::new(service(Level::SECOND, &env));
+    let cache = DocumentCache::new(service(Level::FLOOR, &env));
     let write = async |edits| cache.edit(&env, edits, None).await.unwrap().unwrap();
     let changed = |documents: &Documents, since| {
         let keys = documents.changed_since(since);

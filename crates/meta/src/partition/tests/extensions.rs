@@ -13,7 +13,6 @@ use crate::api::command::{
 use crate::api::extension::{
     Acl, Amendment, Compressed, Encryption, Extension, Extensions, KeySource,
 };
-use crate::api::level::Level;
 use crate::api::query::PartsQuery;
 use crate::api::record::{Attributes, Blob, ObjectRecord};
 use crate::partition::read;
@@ -107,18 +106,6 @@ fn upload(machine: &mut Machine, extensions: Extensions, blobs: &[Blob]) {
     for (number, blob) in (1..).zip(blobs) {
         machine.op("k", put_part(1, number, blob.clone())).unwrap();
     }
-}
-
-/// PROTOCOLS 10.
-#[test]
-fn only_commands_that_use_new_formats_require_level_2() {
-    let machine = Machine::new();
-    let since = |op| machine.key_command("k", op).since();
-    let plain = put(inline(1, 5));
-    assert_eq!(plain.clone().with(Extensions::default()), plain);
-    assert_eq!(since(plain.clone()), Level::FIRST);
-    assert_eq!(since(plain.with(only(acl("a")))), Level::SECOND);
-    assert_eq!(since(amendment(1, 0, tags("a"))), Level::SECOND);
 }
 
 #[test]

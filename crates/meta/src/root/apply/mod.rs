@@ -43,6 +43,7 @@ mod volume_fenced;
 use enfilade_placement::PoolId;
 
 use crate::api::command::Versioning;
+use crate::api::level::Level;
 use crate::api::moves::Stage;
 use crate::api::root::{RootCommand, RootEnvelope, RootRefusal, RootReply};
 
@@ -183,6 +184,7 @@ pub(super) fn command(
         RootCommand::EndSplit { partition, split } => split::end(state, *partition, *split),
         RootCommand::NoteRoom { tight } => Ok(state.note_room(*tight)),
         RootCommand::RaiseLevel { to } => raise_level::apply(state, *to),
+        RootCommand::ReachFloor => raise_level::apply(state, Level::FOURTH),
         RootCommand::ReportShards(report) => restore::report(state, report),
         RootCommand::OfferPartitions {
             enclosure,

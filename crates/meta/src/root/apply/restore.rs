@@ -60,6 +60,7 @@ pub(super) fn admit(state: &State<'_, '_>, command: &RootCommand) -> Result<(), 
             | RootCommand::SkipBucketIds(_)
             | RootCommand::EndRecovery { .. }
             | RootCommand::ForgetRecovery
+            | RootCommand::ReachFloor
     );
     match recovery.kept_until.is_some() || goes_on {
         true => Ok(()),

@@ -21,7 +21,7 @@ const NEEDS_VERSIONING: RootOutcome = Err(RootRefusal::ObjectLockNeedsVersioning
 
 fn root() -> Root {
     let mut root = Root::unborn();
-    let init = RootCommand::InitAt(birth(), Level::SECOND);
+    let init = RootCommand::InitAt(birth(), Level::new(2));
     assert_eq!(root.command(init), DONE);
     root
 }
@@ -87,7 +87,7 @@ fn end_delete(root: &mut Root, name: &str, empty: bool) {
 fn repeating_the_bootstrap_does_not_raise_an_existing_cluster() {
     assert_eq!(root().view().level, 2);
     let mut old = Root::new();
-    let again = old.idle(RootCommand::InitAt(birth(), Level::SECOND));
+    let again = old.idle(RootCommand::InitAt(birth(), Level::new(2)));
     assert!(matches!(again, Err(RootRefusal::Born(_))));
     assert_eq!(old.view().level, 1);
 }

@@ -6,6 +6,7 @@ use enfilade_placement::{
 };
 
 use super::harness::{Root, attach};
+use crate::api::level::Level;
 use crate::api::restore::{FoundShard, KEPT_MS, ShardReport};
 use crate::api::root::{LedgerRange, LedgerRow, RootCommand, RootOutcome, RootRefusal, RootReply};
 use crate::root::restored::{NewIncarnation, RestoredPartition, RootRestorer};
@@ -78,6 +79,18 @@ pub(super) fn told(
 
 fn volume(root: &Root, id: VolumeId) -> Volume {
     read::volumes(&root.rows, &[id]).unwrap().remove(0)
+}
+
+/// PROTOCOLS 10.
+#[test]
+fn a_restore_is_at_the_floor_and_only_its_own_command_raises_a_recovering_cluster() {
+    let old = Root::with_drives();
+    assert_eq!(old.view().level, 1);
+    let mut root = restore(&old);
+    assert_eq!(root.view().level, Level::FLOOR.get());
+    let raise = RootCommand::RaiseLevel { to: Level::FLOOR };
+    assert_eq!(root.command(raise), Err(RootRefusal::Recovering));
+    assert_eq!(root.command(RootCommand::ReachFloor), Ok(RootReply::Done));
 }
 
 #[test]

@@ -36,10 +36,7 @@ impl Parser {
             "TO_STRING" => self.function(name, Function::ToString, 2),
             "DATE_ADD" => self.date_function(name, Function::DateAdd),
             "DATE_DIFF" => self.date_function(name, Function::DateDiff),
-            "DATE" => {
-                self.remarks.is_extended = true;
-                self.function(name, Function::Date, 1)
-            }
+            "DATE" => self.function(name, Function::Date, 1),
             "EXTRACT" => self.extract(),
             "SUBSTRING" => self.substring(),
             "TRIM" => self.trim(),

@@ -156,7 +156,6 @@ impl Parser {
         } else if self.tokens.keyword(Keyword::LIKE) {
             self.like(left, Test::Like)
         } else if self.tokens.keyword(Keyword::ILIKE) {
-            self.remarks.is_extended = true;
             self.like(left, Test::LikeIgnoringCase)
         } else {
             Err(self.tokens.expected("IN, BETWEEN, LIKE or ILIKE"))
@@ -251,13 +250,11 @@ impl Parser {
 
     fn with_unit(&mut self, value: Value<'static>) -> Result<Expr> {
         let is_number = matches!(value, Value::Int(_) | Value::Decimal(_) | Value::Float(_));
-        let read = |word: &str| Some((unit(word)?, word.ends_with('B')));
-        let bytes = (self.has_units && is_number).then(|| self.tokens.choice(read));
-        let Some((bytes, ends_in_b)) = bytes.flatten() else {
+
+        let bytes = (self.has_units && is_number).then(|| self.tokens.choice(unit));
+        let Some(bytes) = bytes.flatten() else {
             return Ok(Expr::Literal(value));
         };
-        self.remarks.is_extended = true;
-        self.remarks.has_informal_unit |= !ends_in_b;
         let factor = (Operator::Multiply, Expr::Literal(Value::Int(bytes)));
         Expr::Arithmetic(Box::new(Expr::Literal(value)), vec![factor]).folded()
     }

@@ -388,9 +388,8 @@ fn sizes_have_units_days_are_whole_and_ilike_ignores_case_and_composition() {
     ] {
         let predicate = parse(text).unwrap();
         assert_eq!(predicate.matches(&Value::Missing), Ok(true), "{text}");
-        assert!(predicate.is_extended());
     }
-    assert!(!parse("date > 1 AND ilike = gb").unwrap().is_extended());
+    assert!(parse("date > 1 AND ilike = gb").is_ok());
     assert!(parse("a > 1Gig").unwrap_err().to_string().contains("GiB"));
     let query = Query::parse("SELECT 1 kb, a ilike FROM S3Object", Timestamp::EPOCH);
     assert_eq!(query.unwrap().names(), ["kb", "ilike"]);

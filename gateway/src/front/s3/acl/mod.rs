@@ -102,7 +102,7 @@ pub(crate) async fn owners(
     entries: Vec<(String, OwnedBy)>,
 ) -> S3Result<Vec<dto::Owner>> {
     let default = owner_dto(backend, bucket, None);
-    if entries.is_empty() || !backend.is_level_2() || are_disabled(backend, bucket)? {
+    if entries.is_empty() || are_disabled(backend, bucket)? {
         return Ok(vec![default; entries.len()]);
     }
     let accounts = backend.metadata.owners(bucket.id, entries).await;
@@ -118,7 +118,7 @@ pub(crate) async fn owners(
 ///
 /// # Errors
 /// 400 for invalid headers, or if the bucket has ACLs disabled; 403 when the caller may not set
-/// this ACL; 501 below cluster level 2.
+/// this ACL.
 pub(crate) fn of_new_object(
     backend: &Backend,
     context: &RequestContext,
@@ -147,7 +147,6 @@ pub(crate) fn of_new_object(
     if owner == bucket_account && is_default(&grants) {
         return Ok(None);
     }
-    backend.require_level_2("An object ACL")?;
     if !are_confined(&grants, &[writer, bucket_account]) {
         context.authorize(backend, "s3:PutObjectAcl", bucket, Some(key), None, None)?;
         check_not_blocked(backend, bucket, &grants)?;

@@ -1,6 +1,5 @@
 //! Reads the ACL that a request asks for: canned, in grant headers, or in XML.
 
-use enfilade_iam::ROOT_ACCOUNT;
 use enfilade_meta::api::extension::{Grant, Grantee, Permission};
 use enfilade_meta::api::root::Bucket;
 use http::HeaderMap;
@@ -190,10 +189,6 @@ fn grantee(backend: &Backend, field: &str, kind: &str, value: &str) -> S3Result<
         return Err(invalid("the grantee is too long"));
     }
     match kind.to_ascii_lowercase().as_str() {
-        // The owner ID that responses gave at level 1.
-        "id" if value == backend.settings.access_key && directory.account(value).is_none() => {
-            Ok(Grantee::Account(ROOT_ACCOUNT.to_owned()))
-        }
         "id" => match directory.account(value) {
             Some(account) => Ok(Grantee::Account(account.id)),
             None => Err(invalid(&format!("no account has the ID {value:?}"))),

@@ -49,11 +49,9 @@ impl Options {
         if let (Some(ownership), Some(grants)) = (ownership, &grants) {
             ownership.check_bucket_acl(account, grants)?;
         }
-        // Level 1 has no ACLs, which is what this value asks for.
-        let is_implied = |set| set == Ownership::BucketOwnerEnforced && !backend.is_level_2();
         Ok(Self {
             grants,
-            ownership: ownership.filter(|set| !is_implied(*set)),
+            ownership,
             has_lock: lock.is_some(),
             tags: tagging::of_new_bucket(&context.extras.body)?,
         })
@@ -103,11 +101,10 @@ pub(crate) async fn create(
     }
     let caller = context.caller().ok_or_else(signature_required)?;
     let account = caller.account();
-    // The stored owner depends on the level, which a stale view could have wrong.
+    // The caller may have been added a moment ago.
     backend.root().await?;
     let options = Options::of(backend, context, account)?;
     for action in options.actions() {
-        backend.require_level_2("A bucket with an ACL, tags, ownership controls or object lock")?;
         // AWS asks for this action, and a policy for PutBucketTagging allows the same.
         let other = (action == "s3:PutBucketTagging").then_some("s3:TagResource");
         let authorize = |action| context.authorize_in_account(backend, action, &input.bucket);
@@ -117,22 +114,15 @@ pub(crate) async fn create(
     let identities = backend.identities.directory(&backend.view.documents());
     let mut documents = options.documents()?;
     documents.extend(creator_document(&identities, caller));
-    let command = match backend.is_level_2() {
-        true => RootCommand::CreateBucketWith {
-            name,
-            owner: stored_owner(account),
-            created_ms,
-            versioning: match options.has_lock {
-                true => Versioning::Enabled,
-                false => Versioning::Off,
-            },
-            documents,
+    let command = RootCommand::CreateBucketWith {
+        name,
+        owner: stored_owner(account),
+        created_ms,
+        versioning: match options.has_lock {
+            true => Versioning::Enabled,
+            false => Versioning::Off,
         },
-        false => RootCommand::CreateBucket {
-            name,
-            owner: backend.settings.access_key.clone(),
-            created_ms,
-        },
+        documents,
     };
     match backend.propose(context, command).await {
         Err(error) if *error.code() == S3ErrorCode::BucketAlreadyOwnedByYou => {

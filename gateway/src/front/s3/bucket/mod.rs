@@ -44,10 +44,6 @@ async fn propose_for(
     context: &RequestContext,
     command: RootCommand,
 ) -> S3Result<()> {
-    // At level 1 all buckets have the same owner and no policy.
-    if !backend.is_level_2() {
-        return backend.propose(context, command).await;
-    }
     let bucket = context.bucket()?;
     let command = RootCommand::IfBucket {
         name: bucket.name.clone(),

@@ -1,7 +1,7 @@
 //! The owners of buckets.
 //!
-//! At cluster level 1 the stored owner is the root user's access key at the time of creation, and
-//! responses name the current one. From level 2 both are account IDs, which never change.
+//! Owners are account IDs, which never change. A bucket from level 1 stores the root user's access
+//! key at the time of its creation instead.
 
 use enfilade_iam::ROOT_ACCOUNT;
 use enfilade_meta::api::root::Bucket;
@@ -20,11 +20,6 @@ pub(crate) fn is_named(backend: &Backend, bucket: &Bucket, name: &str) -> bool {
 
 /// The `Owner` element for an account.
 pub(crate) fn to_dto(backend: &Backend, account: &str) -> dto::Owner {
-    if !backend.is_level_2() {
-        let id = Some(backend.settings.access_key.clone());
-        let display_name = id.clone();
-        return dto::Owner { display_name, id };
-    }
     let directory = backend.identities.directory(&backend.view.documents());
     dto::Owner {
         display_name: directory.account(account).map(|found| found.display_name),

@@ -18,17 +18,6 @@ use crate::store::config::BucketConfig;
 /// The longest policy, as in S3.
 const LEN_MAX: usize = 20 << 10;
 
-/// Refuses a policy that an older gateway could not read.
-pub(crate) fn check_level(policy: &enfilade_iam::Policy, level: u32) -> Result<(), String> {
-    match policy.level() {
-        needed if needed > level => Err(format!(
-            "the policy has an action, a resource or a key that needs cluster level {needed}; \
-             upgrade all processes, then run `enfilade upgrade finish`"
-        )),
-        _ => Ok(()),
-    }
-}
-
 /// The policy of a bucket. Stored as the JSON of the request.
 pub(crate) struct BucketPolicy {
     text: String,
@@ -91,7 +80,6 @@ pub(crate) async fn put(
     let directory = backend.identities.directory(&backend.view.documents());
     let reviewed = (parsed.policy).admit(Place::Bucket(&bucket.name), &directory);
     reviewed.map_err(|error| malformed(error.to_string()))?;
-    check_level(&parsed.policy, backend.view.root().level).map_err(malformed)?;
     if parsed.is_public && PublicAccessBlock::of(backend, bucket)?.block_public_policy {
         return Err(errors::denied(
             "The policy is public, and the bucket's BlockPublicPolicy setting refuses public \

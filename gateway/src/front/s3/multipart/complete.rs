@@ -42,7 +42,7 @@ pub(crate) async fn upload(
     };
     summary.check(&input)?;
     let mut extensions = Extensions::default();
-    if !summary.parts.is_empty() && backend.is_level_2() {
+    if !summary.parts.is_empty() {
         extensions.set(Extension::PartChecksums(summary.parts));
     }
     let named_etag = etag_of_parts(named.iter().map(|part| part.chosen.etag.as_str()))?;

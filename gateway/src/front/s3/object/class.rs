@@ -47,7 +47,6 @@ pub(crate) async fn writable(
         return Ok(storage);
     }
     backend.root().await?;
-    backend.require_level_2("A storage class other than STANDARD")?;
     resolve().map_err(|cause| {
         if matches!(cause, ClassError::Unknown(_)) && !has_classes(backend) {
             let text = "This cluster has no storage class other than STANDARD. An administrator \

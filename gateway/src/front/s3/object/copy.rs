@@ -219,8 +219,7 @@ impl<'a> CopyRequest<'a> {
         // Not `bucket`: versioning may have been enabled since an earlier attempt.
         let root = backend.view.root();
         let current = root.buckets.get(&bucket.name);
-        backend.is_level_2()
-            && current.is_some_and(|bucket| bucket.versioning == Versioning::Off)
+        current.is_some_and(|bucket| bucket.versioning == Versioning::Off)
             && (wanted.is_none() || wanted == stored)
             && class.is_none_or(is_stored_in)
     }

@@ -164,7 +164,7 @@ impl<'a> Target<'a> {
             metadata.remove(METADATA);
         }
         let tagged_ms = match &origin {
-            Some(_) => replica::tagged_ms(backend, context)?,
+            Some(_) => replica::tagged_ms(context)?,
             None => None,
         };
         let mut attributes = attributes::of_request(&context.extras.headers, metadata)?;

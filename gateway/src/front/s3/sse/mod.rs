@@ -29,8 +29,8 @@ impl Mode {
     /// The mode that the request's headers name, if any.
     ///
     /// # Errors
-    /// 400 for malformed or contradictory headers; 501 at cluster level 1.
-    pub(crate) fn requested(backend: &Backend, context: &RequestContext) -> S3Result<Option<Self>> {
+    /// 400 for malformed or contradictory headers.
+    pub(crate) fn requested(context: &RequestContext) -> S3Result<Option<Self>> {
         let managed = managed_source(&context.extras.headers)?;
         let mode = match (managed, CustomerKey::of_target(context)?) {
             (None, None) => return Ok(None),
@@ -42,7 +42,6 @@ impl Mode {
                 ));
             }
         };
-        backend.require_level_2("Server-side encryption")?;
         Ok(Some(mode))
     }
 
@@ -55,7 +54,7 @@ impl Mode {
         context: &RequestContext,
         bucket: &Bucket,
     ) -> S3Result<Option<Self>> {
-        let requested = Self::requested(backend, context)?;
+        let requested = Self::requested(context)?;
         let Some(default) = backend.config::<DefaultEncryption>(bucket)? else {
             return Ok(requested);
         };

@@ -3,7 +3,6 @@
 use enfilade_meta::api::command::{Conditions, ImportAs, KeyOp, Refusal, Versioning};
 use enfilade_meta::api::extension::{Amendment, Extension, Extensions};
 use enfilade_meta::api::key::ObjectKey;
-use enfilade_meta::api::level::Level;
 use enfilade_meta::api::query::VersionsQuery;
 use enfilade_meta::api::record::{Attributes, Content, Lock, ObjectRecord, VersionKind};
 use enfilade_meta::api::residency::{RemoteCopy, RemoteId, Residency};
@@ -56,7 +55,7 @@ impl Follower<'_> {
                 self.task.skip("changed by this cluster since its claim");
                 return Ok(false);
             }
-            let latest = read_manifest(self.task, self.tier_store, &manifest.name, false).await?;
+            let latest = read_manifest(self.tier_store, &manifest.name, false).await?;
             if latest != *manifest {
                 plan = self.plan(bucket, &record, current, &latest).await?;
             }
@@ -108,8 +107,7 @@ impl Follower<'_> {
         if predates_restore(self.task.store(), self.tier, &manifest.name) {
             return Ok(self.lock(record, manifest).await != record.attributes.lock);
         }
-        let manifest = storable(self.task, manifest.clone());
-        let plan = self.plan(bucket, record, current, &manifest).await?;
+        let plan = self.plan(bucket, record, current, manifest).await?;
         Ok(!plan.is_empty())
     }
 
@@ -288,7 +286,7 @@ impl Follower<'_> {
 
     /// The manifest of a copy, unless it is missing or corrupt.
     pub(super) async fn manifest(&self, name: &str) -> Result<Option<Manifest>, JobError> {
-        match read_manifest(self.task, self.tier_store, name, false).await {
+        match read_manifest(self.tier_store, name, false).await {
             Err(TierError::Damaged(_)) => Ok(None),
             result => Ok(Some(result?)),
         }
@@ -297,7 +295,6 @@ impl Follower<'_> {
 
 /// The manifest of the copy `name`, as far as the cluster can store it.
 pub(super) async fn read_manifest(
-    task: &TaskContext,
     tier_store: &TierStore,
     name: &str,
     is_listed: bool,
@@ -307,15 +304,7 @@ pub(super) async fn read_manifest(
         true => insist(|| Manifest::read_own(tier_store, name)).await?,
         false => insist(|| Manifest::read(tier_store, name)).await?,
     };
-    Ok(storable(task, manifest))
-}
-
-/// Drops the time of the tags below level 3.
-pub(super) fn storable(task: &TaskContext, mut manifest: Manifest) -> Manifest {
-    if Level::new(task.store().view.root().level) < Level::THIRD {
-        manifest.extensions.set_tagged_ms(None);
-    }
-    manifest
+    Ok(manifest)
 }
 
 /// A manifest with the state of the record, except for a stronger lock and later tags.

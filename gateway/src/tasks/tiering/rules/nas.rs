@@ -6,7 +6,6 @@
 use std::collections::BTreeSet;
 
 use enfilade_meta::api::document::{DocumentEdit, DocumentKey};
-use enfilade_meta::api::level::Level;
 use enfilade_meta::api::record::ObjectRecord;
 use enfilade_meta::api::residency::{CopyState, RemoteId};
 use enfilade_meta::api::root::{Bucket, RootCommand};
@@ -26,7 +25,6 @@ fn is_unrecorded(store: &Store, bucket: &Bucket, key: &str, tier: RemoteId) -> b
     let recorded = || store.config::<DataTiers>(bucket).ok().flatten();
     nas::is_attached(&documents, bucket.id)
         && !nas::is_namespace(key)
-        && Level::new(store.view.root().level) >= Level::FOURTH
         && recorded().is_none_or(|tiers| !tiers.0.contains(&tier))
         && !jobs::unfinished(&documents).iter().any(empties)
 }
