@@ -25,7 +25,6 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 /// Threads start only when needed. Each hung drive keeps about 30, and a whole enclosure may hang.
 const BLOCKING_THREADS: usize = 2048;
 
-#[doc(hidden)]
 pub fn main() -> ExitCode {
     if let Some(code) = enfilade_formats::run_if_child() {
         return code;

@@ -92,9 +92,8 @@ mod widening;
 
 use aws_sdk_s3::error::{ProvideErrorMetadata, SdkError};
 use aws_smithy_runtime_api::client::orchestrator::HttpResponse;
-use enfilade_cluster::api::level::Level;
-
 use cluster::Cluster;
+use enfilade_meta::api::level::Level;
 
 /// Status and code of a request that must be refused.
 #[track_caller]

@@ -5,25 +5,25 @@ use std::io;
 use std::path::Path;
 
 use bytes::Bytes;
+use enfilade_meta::api::command::{
+    Conditions, GroupTime, KeyOp, NewObject, PartitionCommand, PartitionEnvelope, Versioning,
+};
+use enfilade_meta::api::encoding::encode;
+use enfilade_meta::api::key::RowPrefix;
+use enfilade_meta::api::record::{Attributes, Blob, Extent, Layout, Place};
+use enfilade_meta::api::root::Partition;
+use enfilade_meta::partition::{self, is_kept_for_a_while};
+use enfilade_meta::rows::Txn;
 use enfilade_placement::{
     BlobId, BucketId, EnclosureId, Epoch, PartitionId, Profile, RequestId, VolumeId,
 };
 use futures::future::BoxFuture;
 use openraft::BasicNode;
 
-use crate::api::command::{
-    Conditions, GroupTime, KeyOp, NewObject, PartitionCommand, PartitionEnvelope, Versioning,
-};
-use crate::api::encoding::encode;
-use crate::api::key::RowPrefix;
-use crate::api::record::{Attributes, Blob, Extent, Layout, Place};
-use crate::api::root::Partition;
-use crate::partition::{self, is_kept_for_a_while};
 use crate::raft::groups::FIRST_PARTITION;
 use crate::raft::rocks::Rocks;
 use crate::raft::store::StateStore;
 use crate::raft::types::Position;
-use crate::rows::Txn;
 use crate::server::MetadataService;
 use crate::settings::Settings;
 

@@ -10,10 +10,4 @@ pub mod raft;
 pub mod server;
 pub mod settings;
 #[cfg(any(test, feature = "test-util"))]
-#[doc(hidden)]
 pub mod simulation;
-
-pub use enfilade_meta::{
-    api, call, client, connections, descriptors, env, file_lock, partition, root, rows, wire,
-    workers,
-};

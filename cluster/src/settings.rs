@@ -3,10 +3,9 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use enfilade_meta::api::roles::SILENCE;
+use enfilade_meta::partition::GARBAGE_GRACE_MS;
 use enfilade_placement::liveness;
-
-use crate::api::roles::SILENCE;
-use crate::partition::GARBAGE_GRACE_MS;
 
 /// Settings of the metadata service of one process.
 #[derive(Debug, Clone)]

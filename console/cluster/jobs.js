@@ -50,7 +50,7 @@ import { movementCard, volumes } from "./repairs.js";
  */
 
 /**
- * The age at which inline objects move. A cluster at level 1 has no such setting.
+ * The age at which inline objects move.
  * @typedef {number | "off" | undefined} InlineDays
  */
 
@@ -116,7 +116,7 @@ export function render(page) {
   });
   const refreshSettings = poll(page, async () => {
     /** @type {{inline_days: InlineDays}} */
-    const settings = await get("/settings?all", page.signal);
+    const settings = await get("/settings", page.signal);
     patch(inline, inlineCard(settings.inline_days, refreshSettings, refreshJobs));
   });
 }
@@ -127,8 +127,7 @@ export function render(page) {
  * @param {() => Promise<void>} refreshJobs
  */
 function inlineCard(days, refreshSettings, refreshJobs) {
-  const disabled = readOnly() || (days === undefined && "Requires feature level 2");
-  const options = { small: true, disabled };
+  const options = { small: true, disabled: readOnly() };
   const actions = [
     button("Change age", () => changeInlineDays(days).then(refreshSettings), options),
     button("Move now", () => moveInline(days).then(refreshJobs), options),

@@ -24,9 +24,7 @@ import { badge, prose } from "../lib/ui.js";
 /**
  * @typedef {object} Status
  * @property {boolean} healthy
- * @property {string[]} reasons
- * @property {string[]} warnings
- * @property {{severity: string, cause: string | null}[]} [findings] In the order of both lists.
+ * @property {Finding[]} findings
  * @property {{reads: string, writes: string} | null} [clients]
  * @property {boolean} metadata
  * @property {string} cluster
@@ -261,11 +259,24 @@ export function nameOf({ drive, enclosure }) {
   return drive === undefined ? `enclosure ${enclosure}` : `drive ${shortId(drive)}`;
 }
 
+/** @typedef {{severity: string, problem: string, detail?: string, cause?: string}} Finding */
+
+/**
+ * The texts of the findings of one severity.
+ * @param {Finding[]} findings
+ * @param {"failure" | "warning"} severity
+ */
+export function textsOf(findings, severity) {
+  const chosen = findings.filter((finding) => finding.severity === severity);
+  return chosen.map(({ problem, detail }) => problem + (detail ?? ""));
+}
+
 /**
  * Returns `status`, unless it lacks the topology because the metadata service did not respond.
  * @param {Status} status
  */
 export function complete(status) {
   if (status.metadata) return status;
-  throw new Error(status.reasons.join("; ") || "the metadata service does not respond");
+  const reasons = textsOf(status.findings, "failure");
+  throw new Error(reasons.join("; ") || "the metadata service does not respond");
 }

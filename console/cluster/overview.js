@@ -8,7 +8,7 @@ import { href } from "../lib/router.js";
 import { badge, banner, card, loading, pageHeader, progress, statistic } from "../lib/ui.js";
 import { suggestionCard } from "../pages/classes.js";
 import { chart } from "./chart.js";
-import { fillOf, fillTone, linked, nines } from "./model.js";
+import { fillOf, fillTone, linked, nines, textsOf } from "./model.js";
 import { movement, volumes } from "./repairs.js";
 
 /** @import { Page } from "../lib/router.js" */
@@ -100,8 +100,9 @@ function header({ healthy, metadata, cluster, profile, classes, clients }) {
 }
 
 /** @param {Status} status */
-function findings({ reasons: all, warnings, findings = [], stranded }) {
-  const reasons = all.filter((_, index) => !findings[index]?.cause);
+function findings({ findings, stranded }) {
+  const causes = findings.filter((finding) => !finding.cause);
+  const [reasons, warnings] = [textsOf(causes, "failure"), textsOf(findings, "warning")];
   /** @param {string[]} texts */
   const list = (texts) =>
     h("ul", { class: "findings" }, texts.map((text) => h("li", null, linked(text))));

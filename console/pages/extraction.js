@@ -112,8 +112,8 @@ export function fieldsCard({ bucket, key, versionId }, signal) {
       const rows = GROUPS.flatMap((group) => flatten(group, objects[0]?.[group]));
       patch(element, rows.length > 0 && card(options, facts(rows)));
     } catch (error) {
-      // A user who may not list the bucket cannot search it, and nobody can at cluster level 1.
-      const failure = !hasStatus(error, 403, 409) && h("p", { class: "muted" }, message(error));
+      // A user who may not list the bucket cannot search it.
+      const failure = !hasStatus(error, 403) && h("p", { class: "muted" }, message(error));
       patch(element, failure && card(options, failure));
     }
   };

@@ -8,7 +8,6 @@ import { poll } from "../lib/poll.js";
 import { table } from "../lib/table.js";
 import { button, card, empty, progress } from "../lib/ui.js";
 import { numberOrNull, rowButton } from "./common.js";
-import { hasStatus } from "./s3.js";
 import {
   TENANT_FIELDS,
   changes,
@@ -59,10 +58,7 @@ export function quotasCard(page, bucket) {
   });
   const refresh = poll(page, async () => {
     /** @type {Quota[]} */
-    const quotas = await get("/quotas", page.signal).catch((error) =>
-      // A cluster at level 1 has no quotas, and refuses to list them.
-      hasStatus(error, 409) ? [] : Promise.reject(error),
-    );
+    const quotas = await get("/quotas", page.signal);
     list.set(quotas.filter((quota) => !bucket || quota.bucket === bucket));
   });
   const set = () => edit(bucket ? { bucket } : null).then(refresh);

@@ -100,7 +100,7 @@ export function expressionOf(values) {
 }
 
 /**
- * The SQL strings of a text with composed and with separate accents. `ILIKE` needs level 3.
+ * The SQL strings of a text with composed and with separate accents.
  * @param {string} text
  */
 function spellings(text) {

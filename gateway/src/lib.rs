@@ -29,5 +29,5 @@ pub mod import {
     pub use crate::tasks::import::live::{
         BucketSettings, CutOver, LiveImport, VersionIds, cut_over, start_pass, version_ids,
     };
-    pub use crate::tasks::import::{ImportOptions, start, start_accepting_loss};
+    pub use crate::tasks::import::{ImportOptions, start};
 }

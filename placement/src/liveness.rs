@@ -53,9 +53,6 @@ pub struct Observations {
     pub outs: BTreeMap<EnclosureId, Duration>,
 }
 
-/// The former name of [`Observations`].
-pub type Observed = Observations;
-
 /// A change of an enclosure's state, to be committed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Change {
@@ -97,9 +94,6 @@ pub struct BrakedEnclosure {
     /// The reason why the brake holds it.
     pub reason: BrakeReason,
 }
-
-/// The former name of [`BrakedEnclosure`].
-pub type Braked = BrakedEnclosure;
 
 /// The result of [`judge`].
 #[derive(Debug, Clone, PartialEq, Eq, Default)]

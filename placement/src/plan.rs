@@ -52,7 +52,6 @@ use crate::topology::Topology;
 use crate::volume::Volume;
 
 pub use self::level::EVEN_PERCENT;
-#[doc(hidden)]
 pub use self::protection::Exposure;
 pub use self::refuse::Refusal;
 pub use self::state::MOVE_LIMIT_PERCENT;
@@ -146,9 +145,6 @@ pub struct Violations {
     /// Volumes that the loss of one enclosure makes unreadable.
     pub one_enclosure_loses: usize,
 }
-
-/// The former name of [`Violations`].
-pub type Violated = Violations;
 
 /// The statistics of a plan.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]

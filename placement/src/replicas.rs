@@ -86,9 +86,6 @@ pub struct Constraints {
     pub loads: BTreeMap<EnclosureId, usize>,
 }
 
-/// The former name of [`Constraints`].
-pub type Wish = Constraints;
-
 impl Constraints {
     fn load(&self, id: EnclosureId) -> usize {
         self.loads.get(&id).copied().unwrap_or(0)

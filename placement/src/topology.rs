@@ -3,15 +3,17 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 use crate::ids::{ChainId, DriveId, EnclosureId, Generation};
 
-/// An ordered series of linked enclosures.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+/// A chain in the topology.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[schema(as = StoredChain)]
 pub struct Chain {
-    /// Its id.
+    #[schema(value_type = u32)]
     pub id: ChainId,
-    /// Whether the tail is linked back, so that one cut strands nothing.
+    /// Whether the chain is cabled as a ring.
     pub closed: bool,
 }
 
@@ -28,22 +30,21 @@ pub enum EnclosureState {
     Out,
 }
 
-/// A JBOF: one DPU and its drives.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+/// An enclosure in the topology. An address is `host:port`, or empty without that service.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[schema(as = StoredEnclosure)]
 pub struct Enclosure {
-    /// Its id.
+    #[schema(value_type = u32)]
     pub id: EnclosureId,
-    /// The chain that it is linked into.
+    #[schema(value_type = u32)]
     pub chain: ChainId,
-    /// The position in the chain; 0 is the head.
+    /// The position in the chain, from 0.
     pub position: u32,
-    /// Its liveness.
+    /// `Up`, `Suspect`, `Down` or `Out`.
+    #[schema(value_type = String)]
     pub state: EnclosureState,
-    /// Where its shard service listens, `host:port`; empty in a cluster of one process.
     pub shard_address: String,
-    /// Where its metadata service listens, `host:port`; empty when it holds no replicas.
     pub meta_address: String,
-    /// Where its metrics and health are served, `host:port`; may be empty.
     pub admin_address: String,
 }
 
@@ -78,31 +79,32 @@ impl DriveState {
     }
 }
 
-/// One drive.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+/// A drive in the topology.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[schema(as = StoredDrive)]
 pub struct Drive {
-    /// The UUID in its superblock.
+    #[schema(value_type = String)]
     pub id: DriveId,
-    /// The enclosure that it is attached to.
+    #[schema(value_type = u32)]
     pub enclosure: EnclosureId,
-    /// Its slot in the enclosure, from 0.
     pub slot: u32,
-    /// Bytes that it can hold.
     pub capacity: u64,
-    /// Its condition.
+    /// `Healthy`, `Slow`, `Full`, `Failing`, `Gone`, `Returned`, `Foreign` or `Replaced`.
+    #[schema(value_type = String)]
     pub state: DriveState,
-    /// The number of times it has been attached (PROTOCOLS 26).
+    /// The number of times that the drive was attached.
+    #[schema(value_type = u64)]
     pub generation: Generation,
 }
 
-/// All known chains, enclosures and drives.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+/// The hardware by id, as the metadata service stores it.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 pub struct Topology {
-    /// All chains.
+    #[schema(value_type = BTreeMap<String, Chain>)]
     pub chains: BTreeMap<ChainId, Chain>,
-    /// All enclosures.
+    #[schema(value_type = BTreeMap<String, Enclosure>)]
     pub enclosures: BTreeMap<EnclosureId, Enclosure>,
-    /// All drives.
+    #[schema(value_type = BTreeMap<String, Drive>)]
     pub drives: BTreeMap<DriveId, Drive>,
 }
 

@@ -8,7 +8,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 use enfilade_admin::keyring;
 use enfilade_cli::commands::say;
 use enfilade_cli::metadata::recovery::RestoreStep;
-use enfilade_cluster::backup::{Restored, Target};
+use enfilade_cluster::backup::{RestoreSummary, Target};
 use enfilade_host::layout::DATA_DEFAULT;
 use enfilade_host::lock::FolderLock;
 use enfilade_host::plural::counted;
@@ -61,9 +61,6 @@ pub(crate) struct RestoreArgs {
     /// files.
     #[arg(long)]
     pub(crate) allow_lost_writes: bool,
-    /// The former name of --allow-lost-writes.
-    #[arg(long)]
-    pub(crate) allow_lost_stubs: bool,
     /// File of `keyring export` that opens a sealed backup tier, if the keyring is lost too.
     #[arg(long, value_name = "FILE")]
     pub(crate) keys: Option<PathBuf>,
@@ -91,7 +88,7 @@ pub(crate) struct Options<'a> {
 #[derive(Debug)]
 pub(crate) enum Outcome {
     /// The new metadata, and the Unix time of its root state in milliseconds.
-    Restored(Restored, u64),
+    RestoreSummary(RestoreSummary, u64),
     DryRun(Verdict),
 }
 
@@ -120,7 +117,7 @@ pub(crate) async fn run(args: &RestoreArgs) -> Result<()> {
     };
     let options = Options {
         replace: args.replace,
-        accepts_loss: args.allow_lost_writes || args.allow_lost_stubs,
+        accepts_loss: args.allow_lost_writes,
         keys: args.keys.as_deref(),
         dry_run: args.dry_run,
     };
@@ -162,7 +159,7 @@ fn print_verdict(verdict: &Verdict, json: bool) -> Result<()> {
     Ok(())
 }
 
-fn print_restored((made, saved_ms): (Restored, u64), next: &str, json: bool) -> Result<()> {
+fn print_restored((made, saved_ms): (RestoreSummary, u64), next: &str, json: bool) -> Result<()> {
     if json {
         let made = serde_json::json!({
             "cluster": made.cluster.to_string(),

@@ -15,10 +15,10 @@
 //! cluster's credential as a bearer token. A connection that begins with a TLS handshake uses
 //! mutual TLS.
 //!
-//! Every message states its `Content-Length`. From level 2, a read may carry `Verifier: receiver`;
+//! Every message states its `Content-Length`. A read may carry `Verifier: receiver`;
 //! see [`crate::api::read::Verifier`].
 //!
-//! A connection carries one call at a time, unless it is *shared* (level 3). Then every message has
+//! A connection carries one call at a time, unless it is *shared*. Then every message has
 //! a header `Call: NUMBER`, a client sends appends and reads without waiting for earlier ones, and
 //! the node responds in any order.
 

@@ -81,7 +81,7 @@ def members(server, profile):
 
 
 def warns(server, text):
-    return any(text in warning for warning in query(server, "status")["warnings"])
+    return any(text in one["problem"] for one in query(server, "status")["findings"])
 
 
 def suggested(server):

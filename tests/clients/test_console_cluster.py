@@ -294,7 +294,8 @@ def test_a_failed_refresh_keeps_the_map_and_marks_it_as_stale(console):
     console.login()
     page = console.open("#/chains")
     expect(page.locator("button.bay")).to_have_count(48)
-    status |= {"metadata": False, "reasons": ["the root group has no leader"]}
+    finding = {"severity": "failure", "problem": "the root group has no leader"}
+    status |= {"metadata": False, "findings": [finding]}
     stale = page.get_by_role("status").filter(has_text="Showing data from")
     expect(stale).to_contain_text("The root group has no leader")
     expect(page.locator("button.bay")).to_have_count(48)

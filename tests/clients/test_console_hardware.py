@@ -199,10 +199,11 @@ def test_the_overview_links_the_drives_of_its_findings(console):
     status, drives = mock_drives(console, *map(str, range(12)))
     place = f"enclosure 1 on {'rack-17.' * 8}example.com, bay 4, serial {MARKUP}"
     status["healthy"] = False
-    status["reasons"] = [
+    problems = [
         f"drive {one['id']} ({place}) is failing: run `enfilade drive drain {one['id']}`"
         for one in drives
     ]
+    status["findings"] = [{"severity": "failure", "problem": text} for text in problems]
     page = console.login()
     first = page.get_by_role("alert").get_by_role("listitem").first
     command = f"enfilade drive drain {drives[0]['id']}"

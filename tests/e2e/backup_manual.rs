@@ -11,6 +11,7 @@ use aws_sdk_s3::types::{ObjectLockMode, ServerSideEncryption};
 use enfilade_meta::testing::eventually;
 use serde_json::Value;
 
+use crate::cluster::Findings as _;
 use crate::cluster::{Cluster, bytes, run};
 use crate::objects::{get, put};
 use crate::refused;
@@ -118,7 +119,7 @@ async fn locate(cluster: &Cluster, object: &str) -> Value {
 }
 
 async fn names_unreadable(cluster: &Cluster, object: &str) -> bool {
-    let reasons = cluster.status().await["reasons"].to_string();
+    let reasons = cluster.status().await.failures().to_string();
     reasons.contains("unreadable, such as") && reasons.contains(object)
 }
 

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use enfilade_meta::testing::eventually;
 use serde_json::Value;
 
+use crate::cluster::Findings as _;
 use crate::cluster::{Cluster, run};
 use crate::objects::{get, put};
 use crate::saved_changes::{BUCKET, SMALL, all_files, body, holds, restore, until_saved};
@@ -53,7 +54,7 @@ async fn a_cluster_is_restored_from_its_backup_tier_which_gets_lost_pieces_again
         .send()
         .await
         .unwrap();
-    let warnings = cluster.status().await["warnings"].to_string();
+    let warnings = cluster.status().await.warnings().to_string();
     assert!(warnings.contains("cannot be recovered"), "{warnings}");
     let (data, keys) = (cluster.data(), tier.with_file_name("keys.json"));
     let keys = keys.to_str().unwrap();

@@ -55,6 +55,33 @@ fn log_panics() {
     });
 }
 
+/// The texts of the findings in the JSON of a status, as a list.
+pub(crate) trait Findings {
+    fn texts(&self, severity: &str) -> Value;
+
+    fn failures(&self) -> Value {
+        self.texts("failure")
+    }
+
+    fn warnings(&self) -> Value {
+        self.texts("warning")
+    }
+}
+
+impl Findings for Value {
+    fn texts(&self, severity: &str) -> Value {
+        let all = self["findings"].as_array().unwrap().iter();
+        let text = |it: &Self| {
+            ["problem", "detail"]
+                .map(|part| it[part].as_str().unwrap_or_default())
+                .concat()
+        };
+        all.filter(|it| it["severity"] == severity)
+            .map(text)
+            .collect()
+    }
+}
+
 /// The program under test, with credentials and nothing else of our environment.
 pub(crate) fn program(arguments: &[&str]) -> Command {
     log_panics();
@@ -237,7 +264,7 @@ impl Cluster {
             let status = self.status().await;
             (status["healthy"] == healthy)
                 .then_some(())
-                .ok_or_else(|| status["reasons"].clone())
+                .ok_or_else(|| status.failures())
         })
         .await;
     }

@@ -7,6 +7,7 @@ use enfilade_meta::testing::{check, eventually};
 use serde_json::Value;
 
 use crate::cluster::Cluster;
+use crate::cluster::Findings as _;
 use crate::objects::{get, put};
 
 const TEXT: &[u8] = b"a frame of the film ";
@@ -86,7 +87,7 @@ async fn a_corrupt_object_with_a_copy_on_a_tier_is_repaired_without_an_operator(
 async fn names(cluster: &Cluster, text: &str) {
     let has_text = |reason: &Value| reason.as_str().unwrap().contains(text);
     eventually(|| async {
-        let reasons = cluster.status().await["reasons"].clone();
+        let reasons = cluster.status().await.failures();
         check(reasons, |all| all.as_array().unwrap().iter().any(has_text))
     })
     .await;

@@ -6,6 +6,7 @@ use enfilade_meta::testing::{check, eventually};
 use serde_json::Value;
 use tokio::process::Command;
 
+use crate::cluster::Findings as _;
 use crate::cluster::{Cluster, bytes, files_in};
 use crate::drives::{await_state, drive_in, folder};
 use crate::losses::{self, Writer};
@@ -107,7 +108,7 @@ impl Drop for Device {
 
 async fn reasons(cluster: &Cluster) -> Vec<String> {
     let status = cluster.status().await;
-    let reasons = status["reasons"].as_array().unwrap().iter();
+    let reasons = status.failures().as_array().unwrap().iter();
     reasons
         .map(|reason| reason.as_str().unwrap().to_owned())
         .collect()

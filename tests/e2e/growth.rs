@@ -7,6 +7,7 @@ use aws_sdk_s3::Client;
 use enfilade_meta::testing::eventually;
 use serde_json::Value;
 
+use crate::cluster::Findings as _;
 use crate::cluster::{Cluster, bytes, run};
 use crate::drives::drive_in;
 use crate::objects::{get, put};
@@ -164,7 +165,7 @@ async fn a_repair_that_lacks_drives_says_so_until_one_is_added() {
     assert!(undone.contains(cause), "{undone}");
     let status = cluster.status().await;
     assert_eq!(status["missing"]["blocked"][0]["cause"], "too_few_drives");
-    assert!(status["reasons"].to_string().contains(cause), "{status}");
+    assert!(status.failures().to_string().contains(cause), "{status}");
 
     cluster.admin(&["enclosure", "add"]).await.unwrap();
     eventually(|| async { cluster.status().await["missing"]["shards"] == 0 }).await;
@@ -228,7 +229,7 @@ async fn maintenance(cluster: &Cluster) {
         "{status}"
     );
     assert!(
-        status["warnings"].to_string().contains("maintenance"),
+        status.warnings().to_string().contains("maintenance"),
         "{status}"
     );
     let end = ["enclosure", "maintenance", "3", "--end"];

@@ -7,6 +7,7 @@ use serde_json::Value;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
+use crate::cluster::Findings as _;
 use crate::cluster::{Cluster, bytes, run};
 use crate::drives::{await_state, drive_in, folder};
 use crate::objects::put;
@@ -60,14 +61,14 @@ async fn space_follows_writes_and_deletes_and_one_device_limits_durability() {
     cluster.await_health(true).await;
     let status = cluster.status().await;
     assert_eq!(status["durability"]["nines"], 1.96, "{status}");
-    let warnings = status["warnings"].to_string();
+    let warnings = status.warnings().to_string();
     assert!(warnings.contains("6 drives share 1 device"), "{warnings}");
     await_text(&cluster, "/metrics", "durability_nines 1.96\n").await;
 
     // A log that is set aside is named, until the operator deletes it.
     let aside = folder(&cluster, 1, 0).join("set-aside");
     let is_named = async || {
-        let warnings = cluster.status().await["warnings"].to_string();
+        let warnings = cluster.status().await.warnings().to_string();
         warnings.contains("keeps 1 shard log without a valid head")
     };
     std::fs::create_dir(&aside).unwrap();

@@ -7,6 +7,7 @@ use aws_sdk_s3::types::{
 use enfilade_meta::testing::eventually;
 
 use crate::cluster::Cluster;
+use crate::cluster::Findings as _;
 use crate::objects::put;
 
 const BUCKET: &str = "logs";
@@ -51,7 +52,7 @@ async fn lifecycle_is_paused_across_a_crash_and_expires_objects_once_resumed() {
 
     cluster.kill_all().await;
     cluster.up().await;
-    let warnings = cluster.status().await["warnings"].to_string();
+    let warnings = cluster.status().await.warnings().to_string();
     assert!(warnings.contains("lasts 1s") && warnings.contains("lifecycle is paused"));
     let client = cluster.client();
     let count = || async {
@@ -65,7 +66,7 @@ async fn lifecycle_is_paused_across_a_crash_and_expires_objects_once_resumed() {
         .await;
     assert_eq!(count().await, 1);
     assert_eq!(day(&cluster, "1d").await, 86_400);
-    let warnings = cluster.status().await["warnings"].to_string();
+    let warnings = cluster.status().await.warnings().to_string();
     assert!(!warnings.contains("lifecycle"), "{warnings}");
     cluster.stop().await;
 }

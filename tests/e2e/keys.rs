@@ -12,6 +12,7 @@ use enfilade_meta::testing::eventually;
 use serde_json::Value;
 use tokio::process::Child;
 
+use crate::cluster::Findings as _;
 use crate::cluster::{Cluster, PASSWORD, bytes, client, program, run};
 use crate::objects::{get, put};
 use crate::{answer, refused};
@@ -233,7 +234,10 @@ async fn no_secret_is_stored_in_plaintext_and_a_key_backup_recovers_a_lost_keyri
     cluster.up().await;
     assert_eq!(keyring(&cluster).await["active"], rotated["active"]);
     assert!(
-        cluster.status().await["warnings"]
+        cluster
+            .status()
+            .await
+            .warnings()
             .to_string()
             .contains("enfilade keyring import")
     );

@@ -8,6 +8,7 @@ use aws_sdk_s3::primitives::ByteStream;
 use enfilade_meta::testing::eventually;
 use tokio::task::JoinHandle;
 
+use crate::cluster::Findings as _;
 use crate::cluster::{Cluster, bytes};
 use crate::kept;
 use crate::objects::get;
@@ -39,7 +40,7 @@ pub(crate) async fn of_two_enclosures() {
     first.check(&client).await;
     writer.await_more(3).await;
     let status = cluster.status().await;
-    assert!(status["reasons"].as_array().unwrap().len() >= 2, "{status}");
+    assert!(status.failures().as_array().unwrap().len() >= 2, "{status}");
     let twice = cluster
         .admin(&["enclosure", "stop", "1"])
         .await

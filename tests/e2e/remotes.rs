@@ -7,6 +7,7 @@ use enfilade_remote::MARKER;
 use enfilade_remote::mock::{MockServer, error};
 use serde_json::{Value, json};
 
+use crate::cluster::Findings as _;
 use crate::cluster::{Cluster, PASSWORD, USER, files_in};
 use crate::refused;
 use crate::tier_conformance::SMALL;
@@ -148,7 +149,7 @@ async fn a_folder_without_its_marker_is_down_until_it_returns() {
         run(&cluster, "tier show COLD").await.unwrap()["state"],
         "down"
     );
-    let warnings = async || cluster.status().await["warnings"].to_string();
+    let warnings = async || cluster.status().await.warnings().to_string();
     eventually(|| async { warnings().await.contains("tier COLD is failing") }).await;
     refuse(&cluster, "tier claim COLD", "is missing").await;
     refuse(

@@ -9,6 +9,7 @@ use aws_sdk_s3::types::{CompletedMultipartUpload, CompletedPart};
 use enfilade_meta::testing::eventually;
 use serde_json::Value;
 
+use crate::cluster::Findings as _;
 use crate::cluster::{Cluster, bytes, run};
 use crate::drives::drive_in;
 use crate::objects::{get, put};
@@ -94,7 +95,7 @@ pub(crate) async fn loses_nothing_that_is_on_drives(flags: &[&str]) {
     let client = cluster.client();
     let status = cluster.status().await;
     assert!(
-        status["reasons"].to_string().contains("restored"),
+        status.failures().to_string().contains("restored"),
         "{status}"
     );
     let write = client.put_object().bucket(BUCKET).key("kept/0");

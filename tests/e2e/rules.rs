@@ -7,6 +7,7 @@ use enfilade_meta::testing::{eventually, until};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
+use crate::cluster::Findings as _;
 use crate::cluster::{Cluster, bytes};
 use crate::{answer, refused};
 
@@ -290,7 +291,7 @@ async fn a_full_cluster_with_nothing_to_spill_says_so() {
     };
     assert_eq!(refusal, answer(507, "InsufficientStorage"));
     assert_eq!(site.run("tier watermarks").await["state"], "blocked");
-    let warnings = site.cluster.status().await["warnings"].to_string();
+    let warnings = site.cluster.status().await.warnings().to_string();
     assert!(warnings.contains("high watermark"), "{warnings}");
     assert_eq!(site.state("0").await, "resident");
 }

@@ -328,7 +328,7 @@ async fn assert_lost_ends_need_consent(mut cluster: Cluster) {
     begin_restore(&cluster, &["--latest"]).await;
     assert_refused(&mut cluster).await;
     cluster.up().await;
-    eventually(|| cluster.admin(&["meta", "restore", "finish", "--allow-lost-stubs"])).await;
+    eventually(|| cluster.admin(&["meta", "restore", "finish", "--allow-lost-writes"])).await;
     cluster.stop().await;
 }
 
@@ -425,10 +425,10 @@ async fn a_cluster_with_a_nas_volume_goes_back_in_time_only_with_consent() {
     until_told(&cluster).await;
     assert!(get(&cluster.client(), "later", "stub").await == body(1));
     cluster.kill_all().await;
-    begin_restore(&cluster, &[after, "--allow-lost-stubs"]).await;
+    begin_restore(&cluster, &[after, "--allow-lost-writes"]).await;
     let error = try_to_finish(&mut cluster).await.unwrap_err();
     assert!(error.contains("--allow-lost-writes"), "{error}");
-    let finish = ["meta", "restore", "finish", "--allow-lost-stubs"];
+    let finish = ["meta", "restore", "finish", "--allow-lost-writes"];
     assert_eq!(cluster.admin(&finish).await.unwrap()["state"], "kept");
     cluster.kill_all().await;
 
@@ -437,7 +437,7 @@ async fn a_cluster_with_a_nas_volume_goes_back_in_time_only_with_consent() {
         let _ = std::fs::remove_dir_all(saved);
     }
     assert!(refusal(&[after]).await.contains("no current backup"));
-    begin_restore(&cluster, &[after, "--allow-lost-stubs"]).await;
+    begin_restore(&cluster, &[after, "--allow-lost-writes"]).await;
 }
 
 /// Whether the changes below a folder hold some text.

@@ -7,6 +7,7 @@ use aws_sdk_s3::primitives::ByteStream;
 use aws_sdk_s3::types::ObjectLockLegalHoldStatus;
 use enfilade_meta::testing::eventually;
 
+use crate::cluster::Findings as _;
 use crate::cluster::{Cluster, bytes, files_in};
 
 /// Larger than a chunk on the tier.
@@ -134,7 +135,7 @@ async fn a_locked_version_spills_only_if_allowed_and_is_a_warning_once_that_is_w
     assert_eq!(admin("tier migrate data --wait").await["objects"], 1);
     admin("tier allow COLD --locked=false").await;
     assert_eq!(admin("tier allow COLD").await["locked"], false);
-    let warns = async || cluster.status().await["warnings"].to_string();
+    let warns = async || cluster.status().await.warnings().to_string();
     eventually(|| async { warns().await.contains("legal hold") }).await;
     cluster.await_health(true).await;
     cluster.stop().await;

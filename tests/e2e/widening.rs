@@ -2,6 +2,7 @@
 
 use enfilade_meta::testing::eventually;
 
+use crate::cluster::Findings as _;
 use crate::cluster::{Cluster, bytes};
 use crate::objects::{get, put};
 
@@ -46,7 +47,7 @@ async fn eight_enclosures_reach_70_percent_and_survive_the_loss_of_any_two() {
     assert!(share > 0.7, "{share}");
     assert_eq!(status["class_suggestions"], serde_json::json!([]));
     assert_eq!(status["survives"]["enclosures"], 2);
-    assert!(!status["warnings"].to_string().contains("failure domains"));
+    assert!(!status.warnings().to_string().contains("failure domains"));
     let removal = cluster.admin(&["class", "remove", "WIDE"]).await;
     assert!(removal.unwrap_err().contains("default class"));
 

@@ -211,7 +211,7 @@ def test_a_drive_that_predicts_its_failure_is_drained(guest, load):
         assert f"bay {DRIVES['SN-E']}, serial SN-E" in guest.fail("enfilade doctor")
         wait_for(lambda: drives(guest)["SN-E"]["shards"] == 0)
         await_health(guest)
-        assert any("serial SN-E" in line for line in guest.query("status")["warnings"])
+        assert any("serial SN-E" in one["problem"] for one in guest.query("status")["findings"])
 
         guest.pull("SN-E")
         await_state(guest, "SN-E", "failing", "gone")

@@ -36,7 +36,7 @@ pub(crate) struct Status {
     #[serde(default)]
     pub(crate) cluster: String,
     #[serde(default)]
-    pub(crate) reasons: Vec<String>,
+    findings: Vec<Finding>,
     #[serde(default)]
     pub(crate) missing: Missing,
     #[serde(default)]
@@ -45,6 +45,20 @@ pub(crate) struct Status {
     pub(crate) groups: Vec<GroupStatus>,
     #[serde(default)]
     pub(crate) volumes: VolumeCounts,
+}
+
+#[derive(Clone, Debug, Deserialize)]
+struct Finding {
+    severity: String,
+    problem: String,
+}
+
+impl Status {
+    /// The faults that make the cluster unhealthy.
+    pub(crate) fn failures(&self) -> Vec<String> {
+        let failures = self.findings.iter().filter(|it| it.severity == "failure");
+        failures.map(|it| it.problem.clone()).collect()
+    }
 }
 
 /// The volumes in the status.
@@ -157,7 +171,7 @@ impl Ask {
         loop {
             let last = match self.status().await {
                 Ok(status) if status.healthy == healthy => return Ok(began.elapsed()),
-                Ok(status) => format!("healthy: {}, {:?}", status.healthy, status.reasons),
+                Ok(status) => format!("healthy: {}, {:?}", status.healthy, status.failures()),
                 Err(error) => format!("{error:#}"),
             };
             if began.elapsed() > patience {

@@ -65,10 +65,10 @@ async fn block_port(stage: &mut Stage<Nodes>, victim: u32, port: SocketAddr) -> 
     let last = statuses.last().context("`status` never answered")?;
     let names = [format!("enclosure {victim}"), format!(":{}", port.port())];
     let named = |reason: &String| names.iter().all(|name| reason.contains(name));
-    if last.healthy || !last.reasons.iter().any(named) {
+    if last.healthy || !last.failures().iter().any(named) {
         let text = format!(
             "status does not name node {victim} and {port}: {:?}",
-            last.reasons
+            last.failures()
         );
         stage.found(vec![Finding::new(Kind::FalseStatus, text)]);
     }
@@ -130,7 +130,7 @@ async fn observe(stage: &Stage<Nodes>, victim: u32) -> Vec<Status> {
         statuses.extend(ask.status().await);
     }
     if let Some(status) = statuses.last() {
-        stage.say(&format!("status: {:?}", status.reasons));
+        stage.say(&format!("status: {:?}", status.failures()));
     }
     statuses
 }

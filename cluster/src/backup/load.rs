@@ -8,7 +8,15 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use enfilade_meta::api::MetadataClient as _;
+use enfilade_meta::api::encoding::encode;
 use enfilade_meta::api::loading::{Loading, Offer};
+use enfilade_meta::api::root::{Partition, RootCommand, RootView};
+use enfilade_meta::client::in_process;
+use enfilade_meta::env;
+use enfilade_meta::partition::restored::{self, RemoteCounts};
+use enfilade_meta::root::restored::{NewIncarnation, RootRestorer};
+use enfilade_meta::rows::{RowWrite, Table};
 use enfilade_placement::{EnclosureId, Incarnation, PartitionId, RequestId};
 
 use super::replay::Scratch;
@@ -16,17 +24,9 @@ use super::restore::{into_store, unfit};
 use super::survey::{Places, Source};
 use super::verdict::Load;
 use super::{BackupError, RestoreSummary, Target};
-use crate::api::MetadataClient as _;
-use crate::api::encoding::encode;
-use crate::api::root::{Partition, RootCommand, RootView};
-use crate::client::in_process;
-use crate::env;
-use crate::partition::restored::{self, RemoteCounts};
 use crate::raft::bootstrap::lone_birth;
 use crate::raft::snapshot::ranges_of;
 use crate::raft::store::{RowRange, StateStore};
-use crate::root::restored::{NewIncarnation, RootRestorer};
-use crate::rows::{RowWrite, Table};
 use crate::server::MetadataService;
 
 /// The offers in one command.
@@ -153,7 +153,6 @@ async fn blocking<T: Send + 'static>(
 
 impl MetadataService {
     /// The folder of its store.
-    #[doc(hidden)]
     pub fn folder(&self) -> &Path {
         let staging = &self.groups().parts.staging;
         staging.parent().unwrap_or(staging)

@@ -12,7 +12,6 @@ mod replay;
 mod restore;
 mod stores;
 mod survey;
-#[doc(hidden)]
 pub mod verdict;
 mod write;
 pub(crate) mod writes;
@@ -22,14 +21,10 @@ pub(crate) mod tests;
 
 pub use enfilade_meta::backup::{BackupError, GroupFile, Manifest, journal, manifest, verify};
 use enfilade_meta::backup::{MANIFEST, file, path_of, read};
-#[doc(hidden)]
 pub use load::{lacking, load, submit};
 pub(crate) use record::saved_ends;
-#[doc(hidden)]
 pub use record::{BasePolicy, ChainDrive, Recorder, Revisions, Round};
-pub use restore::{RestoreSummary, Restored, Target, restore};
-#[doc(hidden)]
+pub use restore::{RestoreSummary, Target, restore};
 pub use stores::former_stores;
-#[doc(hidden)]
 pub use survey::{Basis, Places, Source as StateSource, Survey};
 pub use write::{Source, write};

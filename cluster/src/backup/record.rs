@@ -9,7 +9,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use enfilade_meta::api::MetadataClient as _;
+use enfilade_meta::api::command::{PartitionCommand, PartitionEnvelope};
+use enfilade_meta::api::encoding::decode;
+use enfilade_meta::api::error::MetadataError;
 use enfilade_meta::backup::changes::{Chain, Frame, Kind, Place, Point};
+use enfilade_meta::client::in_process;
+use enfilade_meta::env;
 use enfilade_placement::{DriveId, EnclosureId, PartitionId};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -17,12 +23,6 @@ use serde::{Deserialize, Serialize};
 use super::BackupError;
 use super::file::Writer;
 use super::write::sync;
-use crate::api::MetadataClient as _;
-use crate::api::command::{PartitionCommand, PartitionEnvelope};
-use crate::api::encoding::decode;
-use crate::api::error::MetadataError;
-use crate::client::in_process;
-use crate::env;
 use crate::raft::groups::Group;
 use crate::server::MetadataService;
 

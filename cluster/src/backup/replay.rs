@@ -5,21 +5,21 @@ use std::cmp::Reverse;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use enfilade_meta::api::command::KeyReply;
 use enfilade_meta::backup::changes::{Chain, Change, Kind, Point, Range};
+use enfilade_meta::partition;
+use enfilade_meta::rows::{Row, RowWrite, RowsError, Table, Txn};
 use enfilade_placement::{ClusterId, PartitionId};
 
 use super::restore::unfit;
 use super::verdict::LogPosition;
 use super::writes::is_write;
 use super::{BackupError, GroupFile, read};
-use crate::api::command::KeyReply;
-use crate::partition;
 use crate::raft::database::Database;
 use crate::raft::memory::MemoryStore;
 use crate::raft::state_machine::replay_command;
 use crate::raft::store::StateStore;
 use crate::raft::types::Reply;
-use crate::rows::{Row, RowWrite, RowsError, Table, Txn};
 use crate::settings::StorageSettings;
 
 /// The commands that are committed together.
@@ -51,7 +51,7 @@ impl Scratch {
             reserve: 0,
             ..StorageSettings::default()
         };
-        let store: Box<dyn StateStore> = match crate::env::is_simulated() {
+        let store: Box<dyn StateStore> = match enfilade_meta::env::is_simulated() {
             true => Box::new(MemoryStore::default()),
             false => Box::new(
                 Database::open(folder.clone(), settings).map_err(BackupError::io(&folder))?,

@@ -3,17 +3,17 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use enfilade_meta::api::encoding::encode;
+use enfilade_meta::partition;
+use enfilade_meta::partition::restored::RemoteCounts;
+use enfilade_meta::root::restored::{NewIncarnation, RestoredPartition, RootRestorer};
+use enfilade_meta::rows::{RowWrite, Table};
 use enfilade_placement::{ClusterId, EnclosureId, Incarnation, PartitionId};
 
 use super::{BackupError, GroupFile, Manifest, read, verify};
-use crate::api::encoding::encode;
-use crate::partition;
-use crate::partition::restored::RemoteCounts;
 use crate::raft::bootstrap::lone_birth;
 use crate::raft::database::Database;
 use crate::raft::store::StateStore;
-use crate::root::restored::{NewIncarnation, RestoredPartition, RootRestorer};
-use crate::rows::{RowWrite, Table};
 use crate::settings::StorageSettings;
 
 /// The destination of a restore.
@@ -42,14 +42,11 @@ pub struct RestoreSummary {
     pub rows: u64,
 }
 
-/// The former name of [`RestoreSummary`].
-pub type Restored = RestoreSummary;
-
 /// Verifies a backup and restores the metadata from it. The result is durable on `Ok`; on error,
 /// remove the target directory. Blocks.
 ///
 /// A service started on the result is read-only until
-/// [`crate::api::root::RootCommand::EndRecovery`].
+/// [`enfilade_meta::api::root::RootCommand::EndRecovery`].
 ///
 /// # Errors
 /// When the backup is corrupt, from a newer release or does not match the target, or the device
@@ -67,7 +64,7 @@ pub(super) fn into_store<T>(
     fill: impl FnOnce(&dyn StateStore) -> Result<T, BackupError>,
 ) -> Result<T, BackupError> {
     #[cfg(any(test, feature = "test-util"))]
-    if crate::env::is_simulated() {
+    if enfilade_meta::env::is_simulated() {
         let (_, device) = crate::simulation::device_in(folder).map_err(BackupError::io(folder))?;
         return fill(&device);
     }
@@ -140,7 +137,8 @@ pub(super) fn fill(
 /// Transforms a row; `None` drops it.
 type Change<'a> = dyn FnMut(Table, &[u8], Vec<u8>) -> Result<Option<Vec<u8>>, BackupError> + 'a;
 
-type Buckets = std::collections::BTreeMap<enfilade_placement::BucketId, crate::api::root::Bucket>;
+type Buckets =
+    std::collections::BTreeMap<enfilade_placement::BucketId, enfilade_meta::api::root::Bucket>;
 
 struct Importer<'a> {
     store: &'a dyn StateStore,

@@ -8,7 +8,10 @@ use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use enfilade_meta::api::command::{PartitionCommand, PartitionEnvelope};
+use enfilade_meta::api::encoding::decode;
 use enfilade_meta::backup::changes::Range;
+use enfilade_meta::partition::{self, restored};
 use enfilade_placement::{BucketId, Incarnation, PartitionId};
 
 use super::BackupError;
@@ -16,9 +19,6 @@ use super::replay::Scratch;
 use super::restore::unfit;
 use super::verdict::{LogPosition, Medium, SavedState};
 use super::writes::{SEARCHED, last_write};
-use crate::api::command::{PartitionCommand, PartitionEnvelope};
-use crate::api::encoding::decode;
-use crate::partition::{self, restored};
 use crate::raft::database::Database;
 use crate::raft::groups::{Applied, applied};
 use crate::raft::snapshot::{import_path, ranges_of};
@@ -54,7 +54,7 @@ pub(super) struct Store {
 impl Store {
     pub(super) fn open(folder: &Path) -> io::Result<Self> {
         #[cfg(any(test, feature = "test-util"))]
-        if crate::env::is_simulated() {
+        if enfilade_meta::env::is_simulated() {
             return Ok(Self::of(folder, crate::simulation::content_of(folder)?));
         }
         // RocksDB would create an empty one.
@@ -191,7 +191,7 @@ impl Store {
     }
 
     fn export(&self, group: PartitionId, sink: &mut RowSink<'_>) -> io::Result<()> {
-        let mut begin = |rows: &dyn crate::rows::Rows, _| ranges_of(group, rows);
+        let mut begin = |rows: &dyn enfilade_meta::rows::Rows, _| ranges_of(group, rows);
         self.rows.export(group, CHUNK_BYTES, &mut begin, sink)
     }
 

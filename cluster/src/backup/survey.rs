@@ -10,8 +10,11 @@ use std::path::{Path, PathBuf};
 
 use enfilade_crypto::DataKey;
 use enfilade_meta::api::document::{DocumentKey, NAS_ATTACHMENT};
+use enfilade_meta::api::encoding::decode;
+use enfilade_meta::api::root::{Bucket, RootView};
 use enfilade_meta::backup::changes::{Chain, Kind, Point, Range};
 use enfilade_meta::backup::position_row;
+use enfilade_meta::root::{self, documents};
 use enfilade_placement::{ClusterId, Incarnation, PartitionId};
 
 use super::replay::{Cut, Mark, Scratch, State, marks, range_in};
@@ -19,9 +22,6 @@ use super::restore::unfit;
 use super::stores::Store;
 use super::verdict::{LAG_MAX_MS, LogPosition, Medium, Request, SavedState, newest_root};
 use super::{BackupError, GroupFile, MANIFEST, Manifest, manifest, read};
-use crate::api::encoding::decode;
-use crate::api::root::{Bucket, RootView};
-use crate::root::{self, documents};
 
 /// How far below a named folder chains are looked for: a tier's sealed copy has them four levels
 /// down.

@@ -6,7 +6,20 @@ use std::path::{Path, PathBuf};
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use enfilade_meta::api::command::{
+    Conditions, GroupTime, KeyOp, NewObject, PartitionCommand, PartitionEnvelope,
+};
+use enfilade_meta::api::error::MetadataError;
+use enfilade_meta::api::extension::Amendment;
+use enfilade_meta::api::key::{ObjectKey, RowPrefix};
+use enfilade_meta::api::record::{Attributes, Blob, Place};
+use enfilade_meta::api::residency::RemoteId;
+use enfilade_meta::api::restore::{ExportHead, ExportPart, ExportQuery};
+use enfilade_meta::api::root::{Addresses, BootstrapParams, Partition, RootCommand, RootEnvelope};
+use enfilade_meta::env::Env;
+use enfilade_meta::rows::{MemoryRows, Rows, Table, Txn};
 use enfilade_meta::testing::TestClock;
+use enfilade_meta::{partition, root};
 use enfilade_placement::{
     BlobId, BucketId, ChainId, ClusterId, DriveId, EnclosureId, Epoch, Generation, Incarnation,
     IntentId, PartitionId, Profile, RequestId, Stamp,
@@ -15,21 +28,8 @@ use tempfile::TempDir;
 
 use super::restore::fill;
 use super::{BackupError, Manifest, Source, Target, manifest, path_of, verify, write};
-use crate::api::command::{
-    Conditions, GroupTime, KeyOp, NewObject, PartitionCommand, PartitionEnvelope,
-};
-use crate::api::error::MetadataError;
-use crate::api::extension::Amendment;
-use crate::api::key::{ObjectKey, RowPrefix};
-use crate::api::record::{Attributes, Blob, Place};
-use crate::api::residency::RemoteId;
-use crate::api::restore::{ExportHead, ExportPart, ExportQuery};
-use crate::api::root::{Addresses, BootstrapParams, Partition, RootCommand, RootEnvelope};
-use crate::env::Env;
 use crate::raft::memory::MemoryStore;
 use crate::raft::store::StateStore;
-use crate::rows::{MemoryRows, Rows, Table, Txn};
-use crate::{partition, root};
 
 const CLUSTER: ClusterId = ClusterId::new(5);
 const FIRST: PartitionId = PartitionId::new(1);

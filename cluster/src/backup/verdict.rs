@@ -9,11 +9,10 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
+use enfilade_meta::api::key::RowPrefix;
 use enfilade_meta::backup::changes::{Place, Range};
 use enfilade_placement::{DriveId, EnclosureId, Incarnation, PartitionId};
 use serde::{Deserialize, Serialize};
-
-use crate::api::key::RowPrefix;
 
 #[cfg(test)]
 mod tests;

@@ -5,14 +5,14 @@ use std::os::unix::fs::DirBuilderExt as _;
 use std::path::Path;
 
 use async_trait::async_trait;
+use enfilade_meta::api::error::MetadataError;
+use enfilade_meta::api::key::RowPrefix;
+use enfilade_meta::api::restore::{ExportHead, ExportPart, ExportQuery};
+use enfilade_meta::env::Env;
 use enfilade_placement::RequestId;
 
 use super::file::Writer;
 use super::{BackupError, GroupFile, MANIFEST, Manifest, path_of, verify};
-use crate::api::error::MetadataError;
-use crate::api::key::RowPrefix;
-use crate::api::restore::{ExportHead, ExportPart, ExportQuery};
-use crate::env::Env;
 
 /// Export attempts per group: the exporting replica may stop or lose leadership.
 const TRIES: u32 = 5;
@@ -20,7 +20,7 @@ const TRIES: u32 = 5;
 /// A source of exported rows: a metadata client or a proxy for one.
 #[async_trait]
 pub trait Source: Send + Sync {
-    /// As [`crate::api::MetadataClient::export`].
+    /// As [`enfilade_meta::api::MetadataClient::export`].
     async fn part(&self, query: ExportQuery) -> Result<ExportPart, MetadataError>;
 }
 

@@ -1,11 +1,11 @@
 //! Finds the last write in a log. Ticks, leases and placement are lost without harm.
 
+use enfilade_meta::api::command::{PartitionCommand, PartitionEnvelope};
+use enfilade_meta::api::encoding::decode;
+use enfilade_meta::api::root::{RootCommand, RootEnvelope};
 use enfilade_placement::PartitionId;
 
 use super::verdict::LogPosition;
-use crate::api::command::{PartitionCommand, PartitionEnvelope};
-use crate::api::encoding::decode;
-use crate::api::root::{RootCommand, RootEnvelope};
 use crate::raft::groups::Applied;
 
 /// The entries that are searched for a write: hours of an idle group's ticks.

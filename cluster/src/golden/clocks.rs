@@ -1,9 +1,10 @@
 //! Pinned bytes of the readings of clocks (level 4), and of the trusted time (level 5).
 
+use enfilade_meta::api::clocks::{ClockReading, TrustedTime, trusted_key};
+use enfilade_meta::api::command::GroupTime;
+use enfilade_meta::call::{Answer, Call};
+
 use super::Lines;
-use crate::api::clocks::{ClockReading, TrustedTime, trusted_key};
-use crate::api::command::GroupTime;
-use crate::call::{Answer, Call};
 
 #[test]
 fn the_calls_about_clocks_stay_as_they_are() {

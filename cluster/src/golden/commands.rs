@@ -1,12 +1,11 @@
 //! Commands of a partition as its log holds them, and their results as its rows hold them.
 
-use enfilade_placement::{BucketId, Epoch, IntentId, PartitionId, RequestId, Stamp, VolumeId};
-
-use crate::api::command::{
+use enfilade_meta::api::command::{
     Conditions, GroupTime, KeyOp, KeyReply, Outcome, PartitionCommand, PartitionEnvelope, Refusal,
     Versioning, WriteRequest,
 };
-use crate::api::garbage::GarbageAck;
+use enfilade_meta::api::garbage::GarbageAck;
+use enfilade_placement::{BucketId, Epoch, IntentId, PartitionId, RequestId, Stamp, VolumeId};
 
 use super::Lines;
 use super::samples::{
@@ -210,7 +209,7 @@ fn commands_of_a_partition_are_kept_as_they_were() {
     commands.push(PartitionCommand::Divide {
         split,
         child: PartitionId::new(2),
-        at: crate::api::key::RowPrefix::of_keys_from(BucketId::new(3), "m"),
+        at: enfilade_meta::api::key::RowPrefix::of_keys_from(BucketId::new(3), "m"),
     });
     commands.push(PartitionCommand::CopyForChild { split });
     commands.push(PartitionCommand::Split { split });

@@ -1,12 +1,11 @@
 //! The commands, rows and requests of compressed data.
 
+use enfilade_meta::api::extension::{Compressed, Extension};
+use enfilade_meta::api::key::ObjectKey;
+use enfilade_meta::api::query::{PartsPage, PartsQuery, StoredParts};
+use enfilade_meta::api::record::Attributes;
+use enfilade_meta::call::{Answer, Call};
 use enfilade_placement::{BucketId, PartitionId};
-
-use crate::api::extension::{Compressed, Extension};
-use crate::api::key::ObjectKey;
-use crate::api::query::{PartsPage, PartsQuery, StoredParts};
-use crate::api::record::Attributes;
-use crate::call::{Answer, Call};
 
 use super::Lines;
 use super::samples::{UPLOAD, part};

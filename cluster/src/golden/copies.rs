@@ -1,8 +1,9 @@
 //! The commands that separate the identifiers of a copied cluster from those of its original.
 
+use enfilade_meta::api::command::PartitionCommand;
+use enfilade_meta::api::root::RootCommand;
+
 use super::Lines;
-use crate::api::command::PartitionCommand;
-use crate::api::root::RootCommand;
 
 #[test]
 fn skips_keep_their_encoding() {

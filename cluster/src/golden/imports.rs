@@ -1,7 +1,8 @@
 //! The origin of a version from a live import, which level 4 added.
 
+use enfilade_meta::api::extension::Extension;
+
 use super::Lines;
-use crate::api::extension::Extension;
 
 #[test]
 fn an_imported_version_id_keeps_its_encoding() {

@@ -1,13 +1,13 @@
 //! The commands with which jobs survive crashes and late writes, which level 3 added.
 
+use enfilade_meta::api::command::{ETags, PartitionCommand};
+use enfilade_meta::api::extension::Amendment;
+use enfilade_meta::api::residency::RemoteId;
+use enfilade_meta::api::root::RootCommand;
+use enfilade_meta::api::work::{JobId, Queue, TaskOp};
 use enfilade_placement::{BucketId, ChainId, EnclosureId, Stamp};
 
 use super::Lines;
-use crate::api::command::{ETags, PartitionCommand};
-use crate::api::extension::Amendment;
-use crate::api::residency::RemoteId;
-use crate::api::root::RootCommand;
-use crate::api::work::{JobId, Queue, TaskOp};
 use crate::backup::verdict::LogPosition;
 
 #[test]

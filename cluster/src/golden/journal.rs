@@ -3,22 +3,22 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use enfilade_meta::api::command::{GroupTime, PartitionCommand};
+use enfilade_meta::api::document::{Document, DocumentKey};
+use enfilade_meta::api::extension::StoredClass;
+use enfilade_meta::api::journal::{JournalOp, LocalBlob, Location};
+use enfilade_meta::api::key::ObjectKey;
+use enfilade_meta::api::record::{Blob, Place};
+use enfilade_meta::api::residency::{CopyState, RemoteCopy, RemoteId};
+use enfilade_meta::api::root::RootCommand;
+use enfilade_meta::api::work::Queue;
+use enfilade_meta::partition::journal::{JournalRow, Replayed};
 use enfilade_placement::{
     BlobId, BucketId, DriveId, Incarnation, Profile, Stamp, Volume, VolumeId,
 };
 
 use super::Lines;
-use crate::api::command::{GroupTime, PartitionCommand};
-use crate::api::document::{Document, DocumentKey};
-use crate::api::extension::StoredClass;
-use crate::api::journal::{JournalOp, LocalBlob, Location};
-use crate::api::key::ObjectKey;
-use crate::api::record::{Blob, Place};
-use crate::api::residency::{CopyState, RemoteCopy, RemoteId};
-use crate::api::root::RootCommand;
-use crate::api::work::Queue;
 use crate::backup::journal::Frame;
-use crate::partition::journal::{JournalRow, Replayed};
 
 fn location() -> Location {
     let blob = Blob {

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
+use enfilade_meta::api::level::Level;
+use enfilade_meta::api::watch::{LeaseHolder, WatchQuery};
+use enfilade_meta::call::{Answer, Call};
 use enfilade_placement::GatewayId;
 
 use super::Lines;
-use crate::api::level::Level;
-use crate::api::watch::{LeaseHolder, WatchQuery};
-use crate::call::{Answer, Call};
 
 #[test]
 fn the_calls_about_leases_stay_as_they_are() {

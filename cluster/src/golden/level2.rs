@@ -1,26 +1,29 @@
 //! Commands, requests, results and rows that level 2 added.
 
 use bytes::Bytes;
-use enfilade_placement::{BucketId, ClusterId, EnclosureId, Epoch, PartitionId, RequestId, Stamp};
-
-use crate::api::command::{
+use enfilade_meta::api::command::{
     ChosenPart, Conditions, GroupTime, KeyOp, Outcome, PartitionCommand, PartitionEnvelope,
     Refusal, Versioning,
 };
-use crate::api::document::{Document, DocumentEdit, DocumentKey, DocumentPage, DocumentQuery};
-use crate::api::extension::{
+use enfilade_meta::api::document::{
+    Document, DocumentEdit, DocumentKey, DocumentPage, DocumentQuery,
+};
+use enfilade_meta::api::extension::{
     Acl, Amendment, Encryption, Extension, Extensions, Grant, Grantee, KeySource, OwnedBy,
     PartChecksum, Permission,
 };
-use crate::api::key::ObjectKey;
-use crate::api::level::Level;
-use crate::api::pending::{DueVolumes, PendingAnswer, PendingCall, PendingReport};
-use crate::api::qos::{Allotments, Demand, DemandReport, Milli, Resource};
-use crate::api::record::{Attributes, Blob, Layout, PartRecord, VersionId};
-use crate::api::root::{BootstrapParams, RootCommand, RootEnvelope, RootOutcome, RootRefusal};
-use crate::call::{Answer, Call};
-use crate::rows::{MemoryRows, Txn};
-use crate::{partition, root};
+use enfilade_meta::api::key::ObjectKey;
+use enfilade_meta::api::level::Level;
+use enfilade_meta::api::pending::{DueVolumes, PendingAnswer, PendingCall, PendingReport};
+use enfilade_meta::api::qos::{Allotments, Demand, DemandReport, Milli, Resource};
+use enfilade_meta::api::record::{Attributes, Blob, Layout, PartRecord, VersionId};
+use enfilade_meta::api::root::{
+    BootstrapParams, RootCommand, RootEnvelope, RootOutcome, RootRefusal,
+};
+use enfilade_meta::call::{Answer, Call};
+use enfilade_meta::rows::{MemoryRows, Txn};
+use enfilade_meta::{partition, root};
+use enfilade_placement::{BucketId, ClusterId, EnclosureId, Epoch, PartitionId, RequestId, Stamp};
 
 use super::Lines;
 use super::rows::dump;
@@ -205,7 +208,7 @@ fn requests_keep_their_encoding() {
     lines.add("record", &call);
     lines.add("record-answer", &Answer::Record(None));
     lines.add("batch", &vec![call.clone(), call]);
-    let answers: Vec<crate::api::Result<Answer>> = vec![Ok(Answer::Record(None))];
+    let answers: Vec<enfilade_meta::api::Result<Answer>> = vec![Ok(Answer::Record(None))];
     lines.add("batch-answer", &answers);
     let call = Call::Usages {
         partition: GROUP,
@@ -213,7 +216,7 @@ fn requests_keep_their_encoding() {
         buckets: vec![BUCKET],
     };
     lines.add("usages", &call);
-    let answer = Answer::Usages(vec![(BUCKET, crate::api::query::Usage::default())]);
+    let answer = Answer::Usages(vec![(BUCKET, enfilade_meta::api::query::Usage::default())]);
     lines.add("usages-answer", &answer);
     lines.compare("level2-requests.txt");
 }

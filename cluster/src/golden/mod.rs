@@ -29,10 +29,9 @@ use std::collections::BTreeSet;
 use std::fmt::{Debug, Write};
 use std::path::Path;
 
+use enfilade_meta::api::encoding;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-
-use crate::api::encoding;
 
 /// Named encodings, in order.
 #[derive(Default)]

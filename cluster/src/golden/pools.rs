@@ -1,10 +1,10 @@
 //! The command and the ids of volumes in pools, which level 2 added.
 
+use enfilade_meta::api::root::RootCommand;
 use enfilade_placement::{DriveId, PoolId, VolumeId};
 
 use super::Lines;
 use super::samples::profile;
-use crate::api::root::RootCommand;
 
 #[test]
 fn pooled_volumes_keep_their_encoding() {

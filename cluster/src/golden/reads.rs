@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use enfilade_meta::api::heartbeat::GatewayHeartbeat;
+use enfilade_meta::api::key::ObjectKey;
+use enfilade_meta::api::reads::{DataId, ReadReport, Retention};
+use enfilade_meta::call::{Answer, Call};
 use enfilade_placement::{BlobId, BucketId, ClusterId, GatewayId, Incarnation};
 
 use super::Lines;
-use crate::api::heartbeat::GatewayHeartbeat;
-use crate::api::key::ObjectKey;
-use crate::api::reads::{DataId, ReadReport, Retention};
-use crate::call::{Answer, Call};
 
 #[test]
 fn reports_of_reads_keep_their_encoding_and_their_hashes() {
@@ -34,7 +34,7 @@ fn reports_of_reads_keep_their_encoding_and_their_hashes() {
     lines.add("answer-retention", &retention);
     let partition = enfilade_placement::PartitionId::new(5);
     lines.add("call-dead-volumes", &Call::DeadVolumes { partition });
-    let volumes = crate::api::pending::DueVolumes::Any;
+    let volumes = enfilade_meta::api::pending::DueVolumes::Any;
     lines.add("answer-dead-volumes", &Answer::DeadVolumes(volumes));
     lines.compare("level3-reads.txt");
 }

@@ -1,6 +1,6 @@
 //! Records as rows hold them.
 
-use crate::api::record::{
+use enfilade_meta::api::record::{
     Attributes, ChecksumAlgorithm, ChecksumScope, Content, Layout, ObjectRecord, VersionKind,
 };
 

@@ -1,16 +1,15 @@
 //! Records and commands of level 2 that concern remote copies, expiry and replication.
 
 use bytes::Bytes;
-use enfilade_placement::Stamp;
-
-use crate::api::command::{ImportAs, KeyOp, Outcome, Position, Refusal};
-use crate::api::extension::{Amendment, Extension, Extensions, ReplicaOrigin, StoredClass};
-use crate::api::extracted::{Extracted, FieldValue};
-use crate::api::record::ObjectRecord;
-use crate::api::residency::{
+use enfilade_meta::api::command::{ImportAs, KeyOp, Outcome, Position, Refusal};
+use enfilade_meta::api::extension::{Amendment, Extension, Extensions, ReplicaOrigin, StoredClass};
+use enfilade_meta::api::extracted::{Extracted, FieldValue};
+use enfilade_meta::api::record::ObjectRecord;
+use enfilade_meta::api::residency::{
     CopyState, NewContent, RemoteCopy, RemoteId, ReplicationState, Residency, Restore,
 };
-use crate::api::work::{JobId, Message, Queue};
+use enfilade_meta::api::work::{JobId, Message, Queue};
+use enfilade_placement::Stamp;
 
 use super::Lines;
 use super::samples::{UPLOAD, inline, object};

@@ -1,13 +1,13 @@
 //! The formats that level 3 added to backups and restores.
 
+use enfilade_meta::api::key::RowPrefix;
 use enfilade_meta::api::loading::{Loading, Offer};
+use enfilade_meta::api::root::RootCommand;
 use enfilade_meta::backup::changes::{Frame, Place, Point, Range};
 use enfilade_meta::call::{Answer, Call};
 use enfilade_placement::{BucketId, ClusterId, EnclosureId, Epoch, Incarnation, PartitionId};
 
 use super::Lines;
-use crate::api::key::RowPrefix;
-use crate::api::root::RootCommand;
 
 #[test]
 fn commands_and_saved_changes_keep_their_encodings() {

@@ -2,23 +2,22 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use enfilade_meta::api::command::{GroupTime, Versioning};
+use enfilade_meta::api::key::RowPrefix;
+use enfilade_meta::api::level::Level;
+use enfilade_meta::api::moves::{Flip, Intent, MoveOrder, Moves, PlanNote, Reason, Stage, Subject};
+use enfilade_meta::api::replicas::{ReplicaChange, Replicas};
+use enfilade_meta::api::restore::{FoundShard, Recovery, ShardReport};
+use enfilade_meta::api::root::{
+    Addresses, BootstrapParams, Bucket, EtagKind, LedgerRange, LedgerRow, Partition, RootCommand,
+    RootEnvelope, RootOutcome, RootRefusal, RootReply, RootView,
+};
+use enfilade_meta::api::split::Split;
+use enfilade_meta::api::tuning::Tuning;
 use enfilade_placement::{
     BucketId, ChainId, ClusterId, DriveId, DriveState, EnclosureId, EnclosureState, Epoch,
     Generation, IntentId, PartitionId, RequestId, Volume, VolumeId, VolumeState,
 };
-
-use crate::api::command::{GroupTime, Versioning};
-use crate::api::key::RowPrefix;
-use crate::api::level::Level;
-use crate::api::moves::{Flip, Intent, MoveOrder, Moves, PlanNote, Reason, Stage, Subject};
-use crate::api::replicas::{ReplicaChange, Replicas};
-use crate::api::restore::{FoundShard, Recovery, ShardReport};
-use crate::api::root::{
-    Addresses, Birth, Bucket, EtagKind, LedgerRange, LedgerRow, Partition, RootCommand,
-    RootEnvelope, RootOutcome, RootRefusal, RootReply, RootView,
-};
-use crate::api::split::Split;
-use crate::api::tuning::Tuning;
 
 use super::Lines;
 use super::samples::{BLOB, profile};
@@ -85,7 +84,7 @@ fn faults() -> Vec<LedgerRow> {
 fn commands() -> Vec<RootCommand> {
     let (volume, epoch) = (VOLUME, EPOCH);
     vec![
-        RootCommand::Init(Birth {
+        RootCommand::Init(BootstrapParams {
             cluster: ClusterId::new(0xc1),
             profile: profile(),
             volume_target: 1 << 36,

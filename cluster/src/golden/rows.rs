@@ -3,23 +3,22 @@
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
+use enfilade_meta::api::command::{
+    ChosenPart, Conditions, GroupTime, KeyOp, NewObject, PartitionCommand, PartitionEnvelope,
+    Versioning,
+};
+use enfilade_meta::api::garbage::GarbageAck;
+use enfilade_meta::api::key::RowPrefix;
+use enfilade_meta::api::record::{Attributes, Blob, Extent, Layout, PartRecord, Place};
+use enfilade_meta::api::root::{
+    Addresses, BootstrapParams, LedgerRange, LedgerRow, Partition, RootCommand, RootEnvelope,
+};
+use enfilade_meta::rows::{MemoryRows, Rows, Table, Txn};
+use enfilade_meta::{partition, root};
 use enfilade_placement::{
     BlobId, BucketId, ChainId, ClusterId, DriveId, EnclosureId, EnclosureState, Epoch, Generation,
     IntentId, PartitionId, RequestId, UploadId, VolumeId,
 };
-
-use crate::api::command::{
-    ChosenPart, Conditions, GroupTime, KeyOp, NewObject, PartitionCommand, PartitionEnvelope,
-    Versioning,
-};
-use crate::api::garbage::GarbageAck;
-use crate::api::key::RowPrefix;
-use crate::api::record::{Attributes, Blob, Extent, Layout, PartRecord, Place};
-use crate::api::root::{
-    Addresses, Birth, LedgerRange, LedgerRow, Partition, RootCommand, RootEnvelope,
-};
-use crate::rows::{MemoryRows, Rows, Table, Txn};
-use crate::{partition, root};
 
 use super::Lines;
 use super::samples::{part, profile};
@@ -213,7 +212,7 @@ fn root_script() -> Vec<RootCommand> {
         what,
     };
     let blob = BlobId::new(0x11);
-    let mut commands = vec![RootCommand::Init(Birth {
+    let mut commands = vec![RootCommand::Init(BootstrapParams {
         cluster: ClusterId::new(0xc1),
         profile: profile(),
         volume_target: 1 << 36,
@@ -356,7 +355,7 @@ fn short_results_are_kept_as_they_were() {
         op: put(blob(id, 0)),
     };
     let shorten = PartitionCommand::ShortenResults;
-    assert_eq!(shorten.since(), crate::api::level::Level::FIFTH);
+    assert_eq!(shorten.since(), enfilade_meta::api::level::Level::FIFTH);
     for (request, command) in (1..).zip([write(1), shorten.clone(), write(2)]) {
         let envelope = PartitionEnvelope {
             request: RequestId::new(request),

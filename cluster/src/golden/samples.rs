@@ -3,13 +3,12 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use enfilade_placement::{BlobId, Profile, Stamp, UploadId, VolumeId};
-
-use crate::api::command::{ChosenPart, Conditions, ETags, NewObject};
-use crate::api::record::{
+use enfilade_meta::api::command::{ChosenPart, Conditions, ETags, NewObject};
+use enfilade_meta::api::record::{
     Attributes, Blob, Checksum, ChecksumAlgorithm, ChecksumScope, Content, Extent, Layout, Lock,
     ObjectRecord, PartRecord, Place, UploadRecord, VersionKind,
 };
+use enfilade_placement::{BlobId, Profile, Stamp, UploadId, VolumeId};
 
 pub(super) const BLOB: BlobId = BlobId::new(0x0102_0304_0506_0708_090a_0b0c_0d0e_0f10);
 pub(super) const UPLOAD: UploadId = UploadId::new(0xf0f1_f2f3_f4f5_f6f7_f8f9_fafb_fcfd_feff);

@@ -1,7 +1,8 @@
 //! The dates of changes to tags, which level 3 added.
 
+use enfilade_meta::api::extension::{Amendment, Extension};
+
 use super::Lines;
-use crate::api::extension::{Amendment, Extension};
 
 #[test]
 fn dated_tags_keep_their_encoding() {

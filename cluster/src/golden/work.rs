@@ -1,23 +1,26 @@
 //! Tasks, queues and scans, which level 2 added.
 
 use bytes::Bytes;
+use enfilade_meta::api::command::{
+    Conditions, GroupTime, KeyOp, PartitionCommand, PartitionEnvelope,
+};
+use enfilade_meta::api::extension::OwnedBy;
+use enfilade_meta::api::key::RowPrefix;
+use enfilade_meta::api::residency::RemoteId;
+use enfilade_meta::api::root::Partition;
+use enfilade_meta::api::search::{Condition, SearchQuery};
+use enfilade_meta::api::work::{
+    Item, JobId, Message, Queue, RemoteUsage, ScanCursor, ScanQuery, TaskOp,
+};
+use enfilade_meta::call::{Call, WorkCall};
+use enfilade_meta::partition::{self, GARBAGE_GRACE_MS};
+use enfilade_meta::rows::{MemoryRows, Txn};
 use enfilade_placement::{BucketId, Epoch, IntentId, PartitionId, RequestId, Stamp};
-
-use crate::api::command::{Conditions, GroupTime, KeyOp, PartitionCommand, PartitionEnvelope};
-use crate::api::extension::OwnedBy;
-use crate::api::key::RowPrefix;
-use crate::api::residency::RemoteId;
-use crate::api::root::Partition;
-use crate::api::search::{Condition, SearchQuery};
-use crate::api::work::{Item, JobId, Message, Queue, RemoteUsage, ScanCursor, ScanQuery, TaskOp};
-use crate::call::{Call, WorkCall};
-use crate::partition::{self, GARBAGE_GRACE_MS};
-use crate::rows::{MemoryRows, Txn};
-use crate::server::read::{self, ReadSettings};
 
 use super::Lines;
 use super::rows::dump;
 use super::samples::new_object;
+use enfilade_meta::read::{self, ReadSettings};
 
 const BUCKET: BucketId = BucketId::new(1);
 const GROUP: PartitionId = PartitionId::new(1);

@@ -9,6 +9,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
 
+use enfilade_meta::api::Result;
+use enfilade_meta::api::encoding::encode;
+use enfilade_meta::api::error::MetadataError;
+use enfilade_meta::api::key::RowPrefix;
+use enfilade_meta::api::root::Partition;
+use enfilade_meta::partition;
+use enfilade_meta::rows::{Table, Txn};
 use enfilade_placement::{EnclosureId, Epoch, IntentId, PartitionId};
 use openraft::BasicNode;
 use openraft::async_runtime::WatchReceiver;
@@ -18,13 +25,6 @@ use parking_lot::{Mutex, MutexGuard};
 use super::groups::{FIRST_PARTITION, Group, Groups};
 use super::store::{RowRange, StateStore};
 use super::types::{Members, Position, TypeConfig};
-use crate::api::Result;
-use crate::api::encoding::encode;
-use crate::api::error::MetadataError;
-use crate::api::key::RowPrefix;
-use crate::api::root::Partition;
-use crate::partition;
-use crate::rows::{Table, Txn};
 
 /// A key range: inclusive start, exclusive end (`None`: unbounded).
 pub(crate) type Range = (RowPrefix, Option<RowPrefix>);
@@ -230,7 +230,7 @@ mod tests {
     use super::*;
     use crate::raft::memory::MemoryStore;
     use crate::raft::snapshot;
-    use crate::rows::RowWrite;
+    use enfilade_meta::rows::RowWrite;
 
     fn at(key: &str) -> RowPrefix {
         RowPrefix::of_keys_from(BucketId::new(1), key)

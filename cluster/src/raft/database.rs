@@ -9,6 +9,7 @@ use std::ops::Range;
 use std::path::PathBuf;
 
 use bytes::Bytes;
+use enfilade_meta::rows::RowWrite;
 use enfilade_placement::PartitionId;
 use parking_lot::{RwLock, RwLockReadGuard};
 
@@ -19,7 +20,6 @@ use super::store::{
     WithRows, WriteCallback,
 };
 use crate::device::is_out_of_space;
-use crate::rows::RowWrite;
 use crate::settings::StorageSettings;
 
 /// A [`Rocks`] that can be reopened.

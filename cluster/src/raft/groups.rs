@@ -18,7 +18,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use enfilade_meta::api::Result;
+use enfilade_meta::api::encoding::encode;
+use enfilade_meta::api::error::MetadataError;
 use enfilade_meta::bugs::Bug;
+use enfilade_meta::env::{self, Env};
+use enfilade_meta::rows::Rows;
+use enfilade_meta::wire::Peers;
 use enfilade_placement::{EnclosureId, PartitionId};
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ClientWriteError, ForwardToLeader, InitializeError, RaftError};
@@ -28,6 +34,8 @@ use openraft::{BasicNode, Config, Instant as _, Raft, RaftMetrics, SnapshotPolic
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 
+use self::election::Eligibility;
+pub(crate) use self::set_back::{SavedEnd, SavedEnds, SetBack};
 use super::announced::Announced;
 use super::bootstrap::Claims;
 use super::catch_up::LeaderProgress;
@@ -40,16 +48,7 @@ use super::state_machine::GroupState;
 use super::store::{LogStore, StateStore};
 use super::types::{Command, LogId, Position, Reply, TypeConfig};
 use super::unsaved::Unsaved;
-use crate::api::Result;
-use crate::api::encoding::encode;
-use crate::api::error::MetadataError;
-use crate::env::{self, Env};
-use crate::rows::Rows;
 use crate::settings::RaftSettings;
-use crate::wire::Peers;
-
-use self::election::Eligibility;
-pub(crate) use self::set_back::{SavedEnd, SavedEnds, SetBack};
 use timers::Silence;
 use transfer::Transfer;
 

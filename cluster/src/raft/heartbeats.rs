@@ -7,6 +7,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use enfilade_meta::env::Env;
+use enfilade_meta::wire::{Lane, Peers, open};
 use enfilade_placement::{EnclosureId, PartitionId};
 use openraft::raft::AppendEntriesRequest;
 use parking_lot::Mutex;
@@ -15,8 +17,6 @@ use tonic::Status;
 
 use super::messages::AppendResponse;
 use super::types::TypeConfig;
-use crate::env::Env;
-use crate::wire::{Lane, Peers, open};
 
 /// The heartbeats of one message, each for a group.
 pub(crate) type HeartbeatBatch = Vec<(PartitionId, AppendEntriesRequest<TypeConfig>)>;

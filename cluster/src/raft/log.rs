@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
 use bytes::Bytes;
+use enfilade_meta::api::encoding::{decode, encode};
 use enfilade_meta::bugs::Bug;
 use enfilade_placement::PartitionId;
 use openraft::entry::RaftEntry;
@@ -20,7 +21,6 @@ use super::catch_up::LogProgress;
 use super::store::{LogStore, LogWrite};
 use super::types::{Entry, LogId, TypeConfig, Vote};
 use super::unsaved::Unsaved;
-use crate::api::encoding::{decode, encode};
 
 /// The log of one group. Clones share it.
 #[derive(Clone)]

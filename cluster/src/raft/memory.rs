@@ -5,6 +5,7 @@ use std::io;
 use std::ops::{Bound, ControlFlow, Range};
 
 use bytes::Bytes;
+use enfilade_meta::rows::{MemoryRows, RowWrite, Rows};
 use enfilade_placement::PartitionId;
 use parking_lot::Mutex;
 
@@ -12,7 +13,6 @@ use super::store::{
     ChildGroup, ExportBegin, LogStore, LogWrite, RowRange, RowSink, RowSource, StateStore,
     WithRows, WriteCallback,
 };
-use crate::rows::{MemoryRows, RowWrite, Rows};
 
 /// Logs and rows in memory. Writes complete immediately and are lost on drop.
 #[derive(Default)]

@@ -86,7 +86,7 @@ mod tests {
     use openraft::vote::RaftLeaderId as _;
 
     use super::*;
-    use crate::api::encoding::{decode, encode};
+    use enfilade_meta::api::encoding::{decode, encode};
 
     fn leader() -> Vote {
         Vote::new_committed(4, 2)

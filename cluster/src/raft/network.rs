@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use enfilade_meta::wire::{APPEND_BYTES_MAX, Envelope, GrpcClient, Lane, Link, Peers, open};
 use enfilade_placement::{EnclosureId, PartitionId};
 use futures::Stream;
 use futures::future::{BoxFuture, Either, select};
@@ -33,7 +34,6 @@ use super::log::command_len;
 use super::messages::{AppendResponse, VoteMessage};
 use super::snapshot::{Export, Part, SnapshotData};
 use super::types::{LogId, Position, TypeConfig, Vote};
-use crate::wire::{APPEND_BYTES_MAX, Envelope, GrpcClient, Lane, Link, Peers, open};
 
 /// Timeout for a stalled snapshot transfer.
 const SNAPSHOT_STALL: Duration = Duration::from_secs(30);
@@ -363,7 +363,7 @@ impl RaftNetworkV2<TypeConfig> for Connection {
 /// Feeds the parts of a snapshot into a stream.
 async fn feed(
     parts: mpsc::Sender<Envelope>,
-    identity: crate::wire::Identity,
+    identity: enfilade_meta::wire::Identity,
     group: PartitionId,
     vote: Vote,
     position: Position,

@@ -3,8 +3,8 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
-use crate::partition::is_shared_side_row;
-use crate::rows::{Row, Rows, RowsError, Survey, Table, Visit};
+use enfilade_meta::partition::is_shared_side_row;
+use enfilade_meta::rows::{Row, Rows, RowsError, Survey, Table, Visit};
 
 /// A snapshot of rows that remembers a partition's range, clock and bucket settings. The snapshot
 /// never changes, so nothing is invalidated.
@@ -63,7 +63,7 @@ mod tests {
     use std::cell::Cell;
 
     use super::*;
-    use crate::rows::Txn;
+    use enfilade_meta::rows::Txn;
 
     /// Counts reads. Only the keys that start with 1 have a value.
     #[derive(Default)]

@@ -42,10 +42,10 @@ use super::store::{
     WithRows, WriteCallback,
 };
 use super::watermark::Watermark;
-use crate::descriptors::Reservation;
-use crate::file_lock::FileLock;
-use crate::rows::{RowWrite, Table};
 use crate::settings::StorageSettings;
+use enfilade_meta::descriptors::Reservation;
+use enfilade_meta::file_lock::FileLock;
+use enfilade_meta::rows::{RowWrite, Table};
 
 /// The column family of log entries.
 pub(super) const LOG: &str = "log";

@@ -17,6 +17,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use enfilade_digest::crc::CrcAlgorithm;
+use enfilade_meta::api::encoding::{decode, encode};
+use enfilade_meta::env;
+use enfilade_meta::partition;
+use enfilade_meta::rows::{Row, RowWrite, Rows, Table};
 use enfilade_placement::PartitionId;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot};
@@ -24,11 +28,7 @@ use tokio::sync::{mpsc, oneshot};
 use super::bootstrap::Claim;
 use super::store::{RowRange, StateStore};
 use super::types::{Position, SnapshotMeta, Vote};
-use crate::api::encoding::{decode, encode};
 use crate::device;
-use crate::env;
-use crate::partition;
-use crate::rows::{Row, RowWrite, Rows, Table};
 
 /// Approximate size of a part's rows, in bytes.
 const PART_BYTES: usize = 1 << 20;
@@ -61,7 +61,7 @@ pub(crate) enum Part {
         /// Index of the range.
         range: u32,
         /// The rows.
-        #[serde(with = "crate::api::encoding::byte_rows")]
+        #[serde(with = "enfilade_meta::api::encoding::byte_rows")]
         rows: Vec<Row>,
     },
     /// The trailer.

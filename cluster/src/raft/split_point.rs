@@ -6,13 +6,13 @@
 use std::io;
 use std::ops::ControlFlow;
 
+use enfilade_meta::api::key::RowPrefix;
+use enfilade_meta::partition;
+use enfilade_meta::rows::{Rows, Table};
 use enfilade_placement::PartitionId;
 
 use super::bootstrap::Range;
 use super::store::{RowRange, StateStore};
-use crate::api::key::RowPrefix;
-use crate::partition;
-use crate::rows::{Rows, Table};
 
 /// Partitions below this file size are counted exactly: about a million rows, in a second.
 const COUNTED_BYTES: u64 = 64 << 20;

@@ -6,6 +6,12 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
+use enfilade_meta::api::command::KeyReply;
+use enfilade_meta::api::encoding::{decode, encode};
+use enfilade_meta::env;
+use enfilade_meta::root::written::WrittenKeys;
+use enfilade_meta::rows::{RowsError, Txn};
+use enfilade_meta::{partition, root};
 use enfilade_placement::PartitionId;
 use futures::{Stream, TryStreamExt};
 use openraft::entry::RaftEntry;
@@ -19,13 +25,7 @@ use super::read_cache::ReadCache;
 use super::snapshot::{self, SnapshotData};
 use super::store::{ChildGroup, StateStore};
 use super::types::{Entry, LogId, Membership, Position, Reply, SnapshotMeta, TypeConfig};
-use crate::api::command::KeyReply;
-use crate::api::encoding::{decode, encode};
-use crate::env;
 use crate::metrics::metrics;
-use crate::root::written::WrittenKeys;
-use crate::rows::{RowsError, Txn};
-use crate::{partition, root};
 
 /// Maximum number of entries per commit.
 const BATCH_ENTRIES_MAX: usize = 512;
@@ -206,7 +206,7 @@ impl GroupState {
     /// Logs and records a failure to apply a committed entry.
     fn refuse(&self, entry: &Entry, error: &ApplyError) -> io::Error {
         let (group, index) = (self.0.group, entry.index());
-        let why = crate::server::read::report(error);
+        let why = enfilade_meta::read::report(error);
         let stuck = !matches!(error, ApplyError::Rows(RowsError::Storage { .. }));
         self.0.stuck.fetch_or(stuck, Ordering::Relaxed);
         tracing::error!(%group, index, why, "failed to apply committed entry; stopping replica");
@@ -245,7 +245,7 @@ fn birth(child: PartitionId, parent: &Position) -> ChildGroup {
 #[derive(Debug, thiserror::Error)]
 enum ApplyError {
     #[error("failed to decode the command")]
-    Command(#[source] crate::api::encoding::EncodingError),
+    Command(#[source] enfilade_meta::api::encoding::EncodingError),
     #[error("failed to read rows")]
     Rows(#[source] RowsError),
 }

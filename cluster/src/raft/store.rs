@@ -7,15 +7,11 @@ use std::io;
 use std::ops::{ControlFlow, Range};
 
 use bytes::Bytes;
+use enfilade_meta::rows::{Row, RowWrite, Rows, Table};
 use enfilade_placement::PartitionId;
-
-use crate::rows::{Row, RowWrite, Rows, Table};
 
 /// Called when a log write is durable or has failed.
 pub type WriteCallback = Box<dyn FnOnce(io::Result<()>) + Send>;
-
-/// The former name of [`WriteCallback`].
-pub type Done = WriteCallback;
 
 /// A write to the log of one group.
 #[derive(Debug, Clone)]
@@ -119,9 +115,6 @@ pub struct ChildGroup {
     /// Whether its replica has to catch up before it votes.
     pub young: bool,
 }
-
-/// The former name of [`ChildGroup`].
-pub type Born = ChildGroup;
 
 /// The rows and applied positions of all groups of a process.
 pub trait StateStore: Send + Sync + 'static {

@@ -5,6 +5,8 @@ use std::ops::ControlFlow;
 use std::sync::{Arc, mpsc};
 
 use bytes::Bytes;
+use enfilade_meta::api::encoding::encode;
+use enfilade_meta::rows::{MemoryRows, Row, RowWrite, Rows, Table};
 use enfilade_placement::PartitionId;
 use openraft::alias::CommittedLeaderIdOf;
 use openraft::entry::RaftEntry;
@@ -24,8 +26,6 @@ use super::snapshot;
 use super::state_machine::GroupState;
 use super::store::{LogStore, LogWrite, RowRange, StateStore};
 use super::types::{Command, Entry, LogId, Position, TypeConfig};
-use crate::api::encoding::encode;
-use crate::rows::{MemoryRows, Row, RowWrite, Rows, Table};
 use crate::settings::StorageSettings;
 
 type CommittedLeaderId = CommittedLeaderIdOf<TypeConfig>;

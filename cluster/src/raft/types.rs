@@ -10,9 +10,9 @@ use openraft::vote::RaftLeaderId as _;
 use openraft_rt_tokio::TokioRuntime as Runtime;
 use serde::{Deserialize, Serialize};
 
-use crate::api::command::Outcome;
-use crate::api::encoding::bytes_field;
-use crate::api::root::RootOutcome;
+use enfilade_meta::api::command::Outcome;
+use enfilade_meta::api::encoding::bytes_field;
+use enfilade_meta::api::root::RootOutcome;
 // Also tokio, but in a simulation its randomness derives from the seed.
 #[cfg(test)]
 use crate::simulation::Runtime;

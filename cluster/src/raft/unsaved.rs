@@ -5,10 +5,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use enfilade_meta::env::Clock;
 use enfilade_placement::{EnclosureId, PartitionId};
 use parking_lot::Mutex;
-
-use crate::env::Clock;
 
 /// A recorder that is silent for this long, as on a hung drive, keeps no entries.
 const SILENCE: Duration = Duration::from_secs(60);

@@ -9,11 +9,10 @@
 
 use std::collections::BTreeMap;
 
+use enfilade_meta::api::Result;
+use enfilade_meta::api::error::MetadataError;
 use enfilade_placement::PartitionId;
 use parking_lot::Mutex;
-
-use crate::api::Result;
-use crate::api::error::MetadataError;
 
 /// A limit on work in flight, shared between groups.
 pub(super) struct AdmissionLimit {

@@ -3,17 +3,17 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use enfilade_meta::api::Result;
+use enfilade_meta::api::command::GroupTime;
+use enfilade_meta::api::error::{MetadataError, Retry};
+use enfilade_meta::api::root::{BootstrapParams, RootCommand, RootEnvelope, RootRefusal};
+use enfilade_meta::call::{Answer, Call};
+use enfilade_meta::client::call_replica;
+use enfilade_meta::root::DEADLINE_MS;
 use enfilade_placement::{EnclosureId, PartitionId, RequestId};
 use futures::future::BoxFuture;
 
 use super::MetadataService;
-use crate::api::Result;
-use crate::api::command::GroupTime;
-use crate::api::error::{MetadataError, Retry};
-use crate::api::root::{BootstrapParams, RootCommand, RootEnvelope, RootRefusal};
-use crate::call::{Answer, Call};
-use crate::client::call_replica;
-use crate::root::DEADLINE_MS;
 
 /// Timeout of the bootstrap, which must reach every replica.
 const BIRTH_MAX: Duration = Duration::from_secs(60);

@@ -5,17 +5,17 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use enfilade_meta::api::class::{CLASS_KIND, ClassCatalog, DEFAULT_KIND, POOL_KIND};
+use enfilade_meta::api::document::{DocumentKey, Documents, SPACE_SHORTAGE, SPACE_WANTED};
+use enfilade_meta::api::pools::CATALOG_KINDS;
+use enfilade_meta::api::root::RootView;
+use enfilade_meta::api::{MetadataClient, Result, space};
+use enfilade_meta::client::documents::DocumentCache;
+use enfilade_meta::root::documents;
 use enfilade_placement::{PartitionId, Profile};
 use parking_lot::Mutex;
 
 use super::{MetadataService, read};
-use crate::api::class::{CLASS_KIND, ClassCatalog, DEFAULT_KIND, POOL_KIND};
-use crate::api::document::{DocumentKey, Documents, SPACE_SHORTAGE, SPACE_WANTED};
-use crate::api::pools::CATALOG_KINDS;
-use crate::api::root::RootView;
-use crate::api::{MetadataClient, Result, space};
-use crate::client::documents::DocumentCache;
-use crate::root::documents;
 
 /// The kinds of documents that a [`ShortageWatch`] reads.
 const WATCHED_KINDS: &[&str] = &[

@@ -17,20 +17,20 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use bytes::Bytes;
 use enfilade_meta::api::clocks::{self, ClockReading, DEVIATION_MAX, TrustedTime};
+use enfilade_meta::api::command::{KeyOp, PartitionCommand, PartitionEnvelope};
+use enfilade_meta::api::document::{DocumentEdit, DocumentKey, DocumentQuery};
+use enfilade_meta::api::encoding::{decode, encode};
+use enfilade_meta::api::error::MetadataError;
+use enfilade_meta::api::extension::Amendment;
+use enfilade_meta::api::level::Level;
+use enfilade_meta::api::root::RootCommand;
+use enfilade_meta::api::{MetadataClient, Result};
 use enfilade_meta::bugs::Bug;
+use enfilade_meta::client::in_process;
 use enfilade_placement::{PartitionId, RequestId};
 use parking_lot::Mutex;
 
 use self::trust::{DRIFT_MAX_MS, Mark, Trust};
-use crate::api::command::{KeyOp, PartitionCommand, PartitionEnvelope};
-use crate::api::document::{DocumentEdit, DocumentKey, DocumentQuery};
-use crate::api::encoding::{decode, encode};
-use crate::api::error::MetadataError;
-use crate::api::extension::Amendment;
-use crate::api::level::Level;
-use crate::api::root::RootCommand;
-use crate::api::{MetadataClient, Result};
-use crate::client::in_process;
 use crate::server::MetadataService;
 
 /// The pause between polls, and while there is no agreed time.

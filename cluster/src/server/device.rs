@@ -10,6 +10,8 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
+use enfilade_meta::api::device::{DeviceStatus, FillLevel};
+use enfilade_meta::env::spawn_blocking;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -17,9 +19,7 @@ use self::allowances::Allowances;
 use super::MetadataService;
 use super::reclaim::Reclaimer;
 use super::replicas::rebuild;
-use crate::api::device::{DeviceStatus, FillLevel};
 use crate::device::{Device, Fill};
-use crate::env::spawn_blocking;
 use crate::metrics::metrics;
 use crate::raft::database::{Database, ReopenMode};
 use crate::raft::integrity::is_corruption;

@@ -8,20 +8,20 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use enfilade_meta::api::Result;
+use enfilade_meta::api::encoding::encode;
+use enfilade_meta::api::error::MetadataError;
+use enfilade_meta::api::restore::{ExportHead, ExportPart, ExportQuery};
 use enfilade_meta::backup::POSITION_TABLE;
+use enfilade_meta::rows::Table;
 use enfilade_placement::{PartitionId, RequestId};
 use parking_lot::Mutex;
 
 use super::MetadataService;
-use crate::api::Result;
-use crate::api::encoding::encode;
-use crate::api::error::MetadataError;
-use crate::api::restore::{ExportHead, ExportPart, ExportQuery};
 use crate::backup::verdict::LogPosition;
 use crate::backup::writes::{SEARCHED, last_write};
 use crate::raft::bootstrap::range_of;
 use crate::raft::snapshot::Export;
-use crate::rows::Table;
 
 /// Maximum number of concurrent exports, each of which buffers a few MiB.
 const EXPORTS_MAX: usize = 4;
@@ -134,7 +134,7 @@ impl MetadataService {
         let (export, (term, index)) = export.ok_or_else(empty)?;
 
         let recent = move || group.applied_from(index.saturating_sub(SEARCHED), index);
-        let recent = crate::env::spawn_blocking(recent).await;
+        let recent = enfilade_meta::env::spawn_blocking(recent).await;
         let recent = recent
             .map_err(|error| failed(error.into()))?
             .map_err(failed)?;

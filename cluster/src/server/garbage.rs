@@ -3,16 +3,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use enfilade_meta::api::MetadataClient as _;
+use enfilade_meta::api::Result;
+use enfilade_meta::api::error::MetadataError;
+use enfilade_meta::api::garbage::{GarbageEntry, GarbageQuery};
+use enfilade_meta::api::reads::Retention;
 use enfilade_meta::bugs::Bug;
+use enfilade_meta::client::in_process;
+use enfilade_meta::{env, partition};
 
-use crate::api::MetadataClient as _;
-use crate::api::Result;
-use crate::api::error::MetadataError;
-use crate::api::garbage::{GarbageEntry, GarbageQuery};
-use crate::api::reads::Retention;
-use crate::client::in_process;
 use crate::server::{MetadataService, read};
-use crate::{env, partition};
 
 /// How long after a request its response may be used. The short grace period allows for this, as
 /// it does for a node's heartbeat.

@@ -4,6 +4,17 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use enfilade_meta::api;
+use enfilade_meta::api::encoding::encoded_len;
+use enfilade_meta::api::error::MetadataError;
+use enfilade_meta::api::level::Level;
+use enfilade_meta::call::{Answer, Call};
+use enfilade_meta::connections::{self, Acceptor, Origin};
+use enfilade_meta::descriptors::Port;
+use enfilade_meta::env;
+use enfilade_meta::wire::{
+    APPEND_BYTES_MAX, Envelope, GrpcServer, GrpcService, MESSAGE_BYTES_MAX, open,
+};
 use enfilade_net::Listener;
 use enfilade_placement::{EnclosureId, PartitionId};
 use futures::future::BoxFuture;
@@ -19,21 +30,12 @@ use tonic::transport::server::Connected;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::MetadataService;
-use crate::api;
-use crate::api::encoding::encoded_len;
-use crate::api::error::MetadataError;
-use crate::api::level::Level;
-use crate::call::{Answer, Call};
-use crate::connections::{self, Acceptor, Origin};
-use crate::descriptors::Port;
-use crate::env;
 use crate::raft::bootstrap::range_of;
 use crate::raft::groups::Group;
 use crate::raft::heartbeats::{HeartbeatBatch, HeartbeatResponses, UNREACHABLE};
 use crate::raft::messages::VoteMessage;
 use crate::raft::snapshot::{Part, SnapshotData, Staging};
 use crate::raft::types::{SnapshotMeta, TypeConfig, Vote};
-use crate::wire::{APPEND_BYTES_MAX, Envelope, GrpcServer, GrpcService, MESSAGE_BYTES_MAX, open};
 
 /// Interval of keep-alive pings on an idle connection.
 const KEEP_ALIVE: Duration = Duration::from_secs(10);

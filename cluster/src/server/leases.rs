@@ -1,10 +1,10 @@
 //! The root leader's side of the gateways' leases (PROTOCOLS 6).
 
+use enfilade_meta::api::Result;
+use enfilade_meta::api::watch::{LeaseHolder, RootUpdate, WatchQuery};
 use enfilade_placement::PartitionId;
 
 use super::MetadataService;
-use crate::api::Result;
-use crate::api::watch::{LeaseHolder, RootUpdate, WatchQuery};
 
 impl MetadataService {
     /// Records a gateway's lease, and then serves its watch.

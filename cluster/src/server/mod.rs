@@ -25,41 +25,37 @@ mod start;
 mod status;
 mod view;
 
-pub use enfilade_meta::read;
-use enfilade_meta::reports::qos;
-use futures::future::BoxFuture;
-
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use enfilade_meta::api::Result;
+use enfilade_meta::api::command::{GroupTime, KeyReply, PartitionCommand, PartitionEnvelope};
+use enfilade_meta::api::encoding::encode;
+use enfilade_meta::api::error::MetadataError;
+use enfilade_meta::api::heartbeat::{DriveReport, GatewayHeartbeat, Heartbeat, HeartbeatReply};
+use enfilade_meta::api::journal::JournalOp;
+use enfilade_meta::api::level::{Level, LevelError, Levels};
+use enfilade_meta::api::restore::FIRST_LIFE;
+use enfilade_meta::api::roles::{MetaHeartbeat, Role};
+use enfilade_meta::api::root::{RootCommand, RootEnvelope, RootOutcome, RootRefusal};
 use enfilade_meta::bugs::Bug;
+use enfilade_meta::call::{Answer, Call, WorkAnswer, WorkCall};
+use enfilade_meta::client::in_process::LocalService;
+use enfilade_meta::env::{self, Env};
+use enfilade_meta::read;
+use enfilade_meta::reports::qos;
+use enfilade_meta::wire::{APPEND_BYTES_MAX, Peers};
+use enfilade_meta::workers::Supervisor;
 use enfilade_placement::{ClusterId, EnclosureId, Epoch, Incarnation, PartitionId, RequestId};
+use exports::Exports;
+use futures::future::BoxFuture;
+use read::ReadSettings;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
-
-use crate::api::Result;
-use crate::api::command::{GroupTime, KeyReply, PartitionCommand, PartitionEnvelope};
-use crate::api::encoding::encode;
-use crate::api::error::MetadataError;
-use crate::api::heartbeat::{DriveReport, GatewayHeartbeat, Heartbeat, HeartbeatReply};
-use crate::api::journal::JournalOp;
-use crate::api::level::{Level, LevelError, Levels};
-use crate::api::restore::FIRST_LIFE;
-use crate::api::roles::{MetaHeartbeat, Role};
-use crate::api::root::{RootCommand, RootEnvelope, RootOutcome, RootRefusal};
-use crate::call::{Answer, Call, WorkAnswer, WorkCall};
-use crate::client::in_process::LocalService;
-use crate::env::{self, Env};
-use crate::metrics::metrics;
-use crate::raft::database::Database;
-use crate::raft::groups::{Group, Groups};
-use crate::raft::types::Reply;
-use crate::settings::Settings;
-use crate::wire::{APPEND_BYTES_MAX, Peers};
-use crate::workers::Supervisor;
+use view::Views;
 
 use self::admission::AdmissionLimit;
 use self::qos::QosTable;
@@ -70,9 +66,11 @@ use self::reports::reachability::Probes;
 use self::reports::read_watermarks::ReadWatermarks;
 use self::reports::roles::RoleTracker;
 use self::splits::policy::Samples;
-use exports::Exports;
-use read::ReadSettings;
-use view::Views;
+use crate::metrics::metrics;
+use crate::raft::database::Database;
+use crate::raft::groups::{Group, Groups};
+use crate::raft::types::Reply;
+use crate::settings::Settings;
 
 pub use start::{COPIED, Replica, StartError, Storage};
 

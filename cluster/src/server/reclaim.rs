@@ -6,12 +6,12 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use enfilade_meta::api::device::FillLevel;
+use enfilade_meta::env::spawn_blocking;
 use enfilade_placement::{EnclosureId, EnclosureState, PartitionId};
 use tokio::task::JoinHandle;
 
 use super::MetadataService;
-use crate::api::device::FillLevel;
-use crate::env::spawn_blocking;
 use crate::metrics::metrics;
 use crate::raft::database::Database;
 

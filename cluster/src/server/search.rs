@@ -3,15 +3,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use enfilade_meta::api::Result;
+use enfilade_meta::api::error::MetadataError;
+use enfilade_meta::api::search::{SearchPage, SearchQuery};
+use enfilade_meta::env;
 use enfilade_placement::PartitionId;
 use tokio::sync::Semaphore;
 
 use super::admission::AdmissionLimit;
 use super::{MetadataService, read};
-use crate::api::Result;
-use crate::api::error::MetadataError;
-use crate::api::search::{SearchPage, SearchQuery};
-use crate::env;
 
 /// A page ends with the first row after this time.
 const PAGE_TIME: Duration = Duration::from_millis(100);

@@ -5,6 +5,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
+use enfilade_meta::api::level::LevelError;
+use enfilade_meta::env::{self, Env};
+use enfilade_meta::wire::Peers;
+use enfilade_meta::workers::Supervisor;
 use enfilade_placement::{ClusterId, EnclosureId, Incarnation};
 use futures::future::BoxFuture;
 use tokio::sync::Mutex;
@@ -26,20 +30,15 @@ use super::reports::roles::RoleTracker;
 use super::splits::policy::Samples;
 use super::view::Views;
 use super::{Inner, MetadataService, control};
-use crate::api::level::LevelError;
 use crate::backup;
 use crate::device::{self, Device};
-use crate::env::{self, Env};
 use crate::raft::database::Database;
 use crate::raft::groups::{Groups, Parts, SavedEnds, SetBack};
 use crate::raft::integrity::is_corruption;
 use crate::raft::store::{LogStore, StateStore};
 use crate::settings::{Settings, SettingsError};
-use crate::wire::Peers;
-use crate::workers::Supervisor;
 
 /// The file that marks a metadata folder as a copy, until its first start.
-#[doc(hidden)]
 pub const COPIED: &str = "copied";
 
 /// The identity of a process among the metadata replicas.

@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use enfilade_meta::api::query::{GroupStatus, Usage};
+use enfilade_meta::api::root::RootView;
+use enfilade_meta::partition;
 use enfilade_placement::{EnclosureId, Epoch, PartitionId};
 
 use super::MetadataService;
-use crate::api::query::{GroupStatus, Usage};
-use crate::api::root::RootView;
 use crate::metrics::metrics;
-use crate::partition;
 use crate::raft::database::DatabaseGuard;
 use crate::raft::groups::Group;
 

@@ -22,15 +22,15 @@ mod votes;
 use std::sync::Arc;
 use std::time::Duration;
 
+use enfilade_meta::api::conformance::{self, Subject};
+use enfilade_meta::api::memory::MemoryMetadata;
+use enfilade_meta::api::root::BootstrapParams;
+use enfilade_meta::client::in_process;
+use enfilade_meta::env::Env;
 use enfilade_placement::{ClusterId, EnclosureId, Profile};
-
-use crate::api::conformance::{self, Subject};
-use crate::api::memory::MemoryMetadata;
-use crate::api::root::Birth;
-use crate::client::in_process;
-use crate::env::Env;
-use crate::settings::Settings;
 use harness::Cluster;
+
+use crate::settings::Settings;
 
 /// Keeps the leader from sealing the suite's volumes and from suspecting its enclosures, because
 /// the suite compares epochs and revisions.
@@ -43,7 +43,7 @@ fn without_root_changes(settings: &mut Settings) {
 #[tokio::test(start_paused = true)]
 async fn the_service_in_memory_does_what_every_client_must() {
     let env = Env::seeded(1);
-    let birth = Birth {
+    let birth = BootstrapParams {
         cluster: ClusterId::new(1),
         profile: Profile::new(4, 2).unwrap(),
         volume_target: 1 << 30,
@@ -52,7 +52,7 @@ async fn the_service_in_memory_does_what_every_client_must() {
     };
     let client = Arc::new(MemoryMetadata::born(birth, env.clone()));
     let twin = Arc::clone(&client);
-    let grace = Duration::from_millis(crate::partition::GARBAGE_GRACE_MS);
+    let grace = Duration::from_millis(enfilade_meta::partition::GARBAGE_GRACE_MS);
     let pass_grace = Box::new(move || twin.advance(grace));
     conformance::check(&Subject {
         client,

@@ -7,21 +7,21 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use enfilade_meta::api::command::GroupTime;
+use enfilade_meta::api::error::MetadataError;
+use enfilade_meta::api::level::Level;
+use enfilade_meta::api::root::RootView;
+use enfilade_meta::api::watch::{RootUpdate, WatchQuery};
+use enfilade_meta::api::{MetadataClient, Result};
+use enfilade_meta::client::in_process;
 use enfilade_meta::reports::leases::ViewLeases;
+use enfilade_meta::root;
+use enfilade_meta::root::watch::ChangeHistory;
 use enfilade_placement::PartitionId;
 use parking_lot::Mutex;
 
 use super::classes::{ClassState, ShortageWatch};
 use super::{MetadataService, read};
-use crate::api::command::GroupTime;
-use crate::api::error::MetadataError;
-use crate::api::level::Level;
-use crate::api::root::RootView;
-use crate::api::watch::{RootUpdate, WatchQuery};
-use crate::api::{MetadataClient, Result};
-use crate::client::in_process;
-use crate::root;
-use crate::root::watch::ChangeHistory;
 
 /// Maximum long-poll time of a watch.
 const WATCH_MAX: Duration = Duration::from_secs(60);

@@ -4,15 +4,15 @@ use std::collections::BTreeMap;
 use std::io;
 use std::ops::{AddAssign, ControlFlow};
 
+use enfilade_meta::api::encoding::decode;
+use enfilade_meta::api::root::RootView;
+use enfilade_meta::{partition, root};
 use enfilade_placement::{EnclosureId, PartitionId};
 
-use crate::api::encoding::decode;
-use crate::api::root::RootView;
 use crate::raft::memory::MemoryStore;
 use crate::raft::snapshot::ranges_of;
 use crate::raft::store::StateStore;
 use crate::raft::types::Position;
-use crate::{partition, root};
 
 /// The rows of a group, by table and key.
 type GroupRows = BTreeMap<(u8, Vec<u8>), Vec<u8>>;

@@ -5,6 +5,16 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use enfilade_meta::api::command::{
+    Conditions, ETags, KeyOp, KeyReply, NewObject, Outcome, Refusal, WriteRequest,
+};
+use enfilade_meta::api::error::MetadataError;
+use enfilade_meta::api::key::ObjectKey;
+use enfilade_meta::api::query::{ListEntry, ListQuery};
+use enfilade_meta::api::record::{Attributes, Blob, Place};
+use enfilade_meta::api::{MetadataClient, Result};
+use enfilade_meta::client::{ClientSettings, Remote, remote};
+use enfilade_meta::wire::Peers;
 use enfilade_placement::{BlobId, BucketId, RequestId};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -13,16 +23,6 @@ use super::history::{Ask, History, Told, Value};
 use super::network::dial;
 use super::process::{addresses, env, identity};
 use super::trace::Trace;
-use crate::api::command::{
-    Conditions, ETags, KeyOp, KeyReply, NewObject, Outcome, Refusal, WriteRequest,
-};
-use crate::api::error::MetadataError;
-use crate::api::key::ObjectKey;
-use crate::api::query::{ListEntry, ListQuery};
-use crate::api::record::{Attributes, Blob, Place};
-use crate::api::{MetadataClient, Result};
-use crate::client::{ClientSettings, Remote, remote};
-use crate::wire::Peers;
 
 /// The keys. Partitions are split between them.
 pub(super) const KEYS: [&str; 5] = ["b", "g", "l", "q", "v"];

@@ -11,17 +11,18 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use enfilade_meta::api::encoding::encode;
+use enfilade_meta::rows::RowWrite;
 use enfilade_placement::PartitionId;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
-use crate::api::encoding::encode;
 use crate::raft::memory::MemoryStore;
 use crate::raft::store::{
-    Born, Done, ExportBegin, LogStore, LogWrite, RowRange, RowSink, RowSource, StateStore, WithRows,
+    ChildGroup, ExportBegin, LogStore, LogWrite, RowRange, RowSink, RowSource, StateStore,
+    WithRows, WriteCallback,
 };
 use crate::raft::types::Position;
-use crate::rows::RowWrite;
 
 /// The longest that a sync takes, but for one in [`STALLS`]: that takes up to [`STALL_MAX`].
 const SYNC_MAX: Duration = Duration::from_millis(15);
@@ -36,7 +37,7 @@ enum Write {
         group: PartitionId,
         writes: Vec<RowWrite>,
         position: Vec<u8>,
-        born: Vec<Born>,
+        born: Vec<ChildGroup>,
     },
     Young(PartitionId, bool),
     Forget(PartitionId, Vec<RowRange>),
@@ -75,13 +76,13 @@ struct State {
     /// All writes that ever were, and how many of them are synced.
     written: u64,
     durable: u64,
-    waiting: Vec<(PartitionId, LogWrite, Done)>,
+    waiting: Vec<(PartitionId, LogWrite, WriteCallback)>,
     syncing: bool,
     /// The power goes when there were so many writes in all.
     cut_at: Option<u64>,
     /// Since then nothing is written, and nobody is answered.
     off: bool,
-    unanswered: Vec<Done>,
+    unanswered: Vec<WriteCallback>,
     /// Whether syncs do nothing.
     lies: bool,
     /// The time that the next sync takes besides its own.
@@ -228,7 +229,7 @@ impl Device {
         }
     }
 
-    fn begin_sync(&self) -> Option<(Vec<Done>, u64, Duration)> {
+    fn begin_sync(&self) -> Option<(Vec<WriteCallback>, u64, Duration)> {
         let mut guard = self.state();
         let state = &mut *guard;
         let (mut waiting, mut failed) = (Vec::new(), false);
@@ -258,7 +259,7 @@ impl Device {
 }
 
 impl LogStore for Device {
-    fn submit(&self, group: PartitionId, write: LogWrite, done: Done) {
+    fn submit(&self, group: PartitionId, write: LogWrite, done: WriteCallback) {
         let mut state = self.state();
         if state.off {
             state.unanswered.push(done);
@@ -321,7 +322,7 @@ impl StateStore for Device {
         group: PartitionId,
         writes: Vec<RowWrite>,
         position: &[u8],
-        born: &[Born],
+        born: &[ChildGroup],
     ) -> io::Result<()> {
         self.state().write(Write::Rows {
             group,

@@ -9,9 +9,10 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{fs, io};
 
+use enfilade_meta::env::Env;
+
 use super::agree;
 use super::device::Device;
-use crate::env::Env;
 use crate::raft::memory::MemoryStore;
 use crate::server::MetadataService;
 

@@ -7,6 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::Duration;
 
+use enfilade_meta::api::encoding::decode;
+use enfilade_meta::partition;
 use enfilade_placement::{IntentId, PartitionId};
 use openraft::entry::RaftEntry as _;
 use openraft::{Instant as _, RaftMetrics};
@@ -14,13 +16,11 @@ use openraft::{Instant as _, RaftMetrics};
 use super::agree::applied_of;
 use super::device::Device;
 use super::folders::{self, Running};
-use crate::api::encoding::decode;
-use crate::partition;
 use crate::raft::groups::Group;
 use crate::raft::memory::MemoryStore;
 use crate::raft::store::LogStore;
 use crate::raft::types::{Entry, TypeConfig, Vote};
-use crate::server::read;
+use enfilade_meta::read;
 
 /// How long a leader serves reads after a follower's acknowledgement, by default.
 const LEASE: Duration = Duration::from_millis(2250);

@@ -7,14 +7,13 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use enfilade_meta::wire::Dial;
 use futures::Stream;
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tonic::transport::server::Connected;
 use tonic::transport::{Endpoint, Uri};
 use turmoil::net::{TcpListener, TcpStream};
-
-use crate::wire::Dial;
 
 /// The port of every process.
 pub(super) const PORT: u16 = 7000;

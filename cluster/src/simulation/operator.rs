@@ -2,6 +2,11 @@
 
 use std::time::Duration;
 
+use enfilade_meta::api::MetadataClient;
+use enfilade_meta::api::key::RowPrefix;
+use enfilade_meta::api::moves::Subject;
+use enfilade_meta::api::root::{Addresses, RootCommand, RootOutcome, RootReply, RootView};
+use enfilade_meta::client::Remote;
 use enfilade_placement::{BucketId, ChainId, EnclosureId, Epoch, RequestId};
 use rand::rngs::StdRng;
 use rand::seq::IteratorRandom;
@@ -9,11 +14,6 @@ use rand::{RngExt, SeedableRng};
 
 use super::process::{CLUSTER, addresses};
 use super::trace::Trace;
-use crate::api::MetadataClient;
-use crate::api::key::RowPrefix;
-use crate::api::moves::Subject;
-use crate::api::root::{Addresses, RootCommand, RootOutcome, RootReply, RootView};
-use crate::client::Remote;
 use crate::raft::groups::FIRST_PARTITION;
 
 /// The time between two orders.

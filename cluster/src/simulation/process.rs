@@ -8,16 +8,16 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use enfilade_meta::api::root::BootstrapParams;
+use enfilade_meta::env::Env;
 use enfilade_meta::testing::TestClock;
+use enfilade_meta::wire::{Identity, Peers};
 use enfilade_placement::{ClusterId, EnclosureId, Incarnation};
 
 use super::device::Device;
 use super::network::{self, PORT, address, dial};
-use crate::api::root::Birth;
-use crate::env::Env;
 use crate::server::{MetadataService, Replica, Storage};
 use crate::settings::Settings;
-use crate::wire::{Identity, Peers};
 
 /// The cluster.
 pub(super) const CLUSTER: ClusterId = ClusterId::new(7);
@@ -54,7 +54,7 @@ pub(super) struct Process {
     /// The addresses that it knows at first.
     known: BTreeMap<EnclosureId, String>,
     /// What it founds; none: the cluster is there.
-    birth: Option<Birth>,
+    birth: Option<BootstrapParams>,
     /// The service while it runs.
     service: Rc<RefCell<Option<MetadataService>>>,
 }
@@ -96,7 +96,7 @@ impl Process {
         folder: PathBuf,
         known: u32,
         (seed, gain): (u64, i32),
-        birth: Option<Birth>,
+        birth: Option<BootstrapParams>,
     ) -> Self {
         Self {
             id,
@@ -142,7 +142,7 @@ impl Process {
             Ok(service) => service,
             // The power went meanwhile.
             Err(_) if self.device.is_off() => return std::future::pending().await,
-            Err(error) => return Err(crate::server::read::report(&error).into()),
+            Err(error) => return Err(enfilade_meta::read::report(&error).into()),
         };
         *self.service.borrow_mut() = Some(service.clone());
         if let Some(birth) = self.birth {

@@ -6,6 +6,7 @@ use std::rc::Rc;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use enfilade_meta::api::root::BootstrapParams;
 use enfilade_placement::{BucketId, EnclosureId, Profile};
 use futures::future::{join, join_all};
 
@@ -18,7 +19,6 @@ use super::operator::{Operator, Orders};
 use super::process::CLUSTER;
 use super::trace::{Tell, Trace};
 use super::world::{CLIENTS, Start, World};
-use crate::api::root::Birth;
 use crate::raft::memory::MemoryStore;
 
 /// After a start replicas wait until leases of before have run out, then elect leaders.
@@ -71,7 +71,7 @@ fn found(processes: u32, replicas: u32) -> Template {
         title,
         trace: trace.clone(),
     };
-    let birth = Birth {
+    let birth = BootstrapParams {
         cluster: CLUSTER,
         profile: Profile::new(4, 2).expect("a profile"),
         volume_target: 1 << 30,

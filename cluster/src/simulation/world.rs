@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use enfilade_meta::api::root::{BootstrapParams, RootView};
 use enfilade_placement::PartitionId;
 use openraft::ServerState;
 use rand::rngs::StdRng;
@@ -17,7 +18,6 @@ use super::network::end_silently;
 use super::process::{Process, host};
 use super::runtime::Running;
 use super::trace::Trace;
-use crate::api::root::{Birth, RootView};
 use crate::raft::memory::MemoryStore;
 
 /// The host of all clients.
@@ -41,7 +41,7 @@ pub(super) struct Start {
     /// What each process holds at first.
     pub(super) stored: BTreeMap<u32, MemoryStore>,
     /// What the first process is to found; none: the cluster is there.
-    pub(super) birth: Option<Birth>,
+    pub(super) birth: Option<BootstrapParams>,
     /// The longest that a message is under way.
     pub(super) latency: Duration,
 }

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
 
+use enfilade_host::plural::duration;
 use enfilade_host::transport::Transport;
 use enfilade_meta::api::root::RootView;
 use enfilade_meta::env::Env;
@@ -22,7 +23,6 @@ use utoipa::ToSchema;
 
 use crate::api::routes::Admin;
 use crate::client::AdminClient;
-use crate::status::duration;
 
 /// `status` waits this long for the report of another process.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);

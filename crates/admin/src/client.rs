@@ -49,8 +49,6 @@ pub struct AdminClient {
     /// The certificates that an https client trusts besides those of the system.
     ca_file: Option<PathBuf>,
     authentication: Authentication,
-    /// Whether the connection uses TLS or stays on this machine.
-    confidential: bool,
     pool: Pool,
 }
 
@@ -134,7 +132,6 @@ impl AdminClient {
             base: url.trim_end_matches('/').to_owned(),
             ca_file: ca_file.map(Path::to_owned),
             authentication: Authentication::Signed(signer),
-            confidential: https || is_loopback(&uri),
             pool,
         })
     }
@@ -162,7 +159,6 @@ impl AdminClient {
         };
         let connector = PeerConnector::new(transport.tls(), protocol, CONNECT_TIMEOUT);
         Ok(Self {
-            confidential: is_loopback(&parse_url(&base)?) || protocol == Protocol::Tls,
             base,
             ca_file: None,
             authentication: Authentication::Token(transport.clone()),
@@ -306,7 +302,7 @@ impl AdminClient {
                             target: path,
                             body: &body,
                         };
-                        signer.exchange(message, self.confidential, send).await?
+                        signer.exchange(message, send).await?
                     }
                     Authentication::Token(transport) => {
                         send(basic(&transport.credentials())?).await?

@@ -1,7 +1,5 @@
 //! The admin API: its server, client and JSON model, and the cluster status that it reports. The
 //! commands that call it are in `enfilade_cli`.
-//!
-//! This crate is internal to the binary: its items may change in any release.
 
 pub mod api;
 pub mod backups;

@@ -1,9 +1,8 @@
 //! The JSON requests and responses of the admin API, shared by the server and the CLI. Field names
 //! are a stable interface: fields may be added, but not renamed or removed.
 
-mod buckets;
+pub(crate) mod buckets;
 mod cluster;
-pub(crate) mod foreign;
 mod hardware;
 mod tenants;
 mod tiers;
@@ -35,15 +34,9 @@ pub use self::tiers::{remotes, tier_audit, tier_moves, tiering};
 pub struct Status {
     /// Whether no fault is known. It is never true while a component cannot be queried.
     pub healthy: bool,
-    /// The faults that make the cluster unhealthy.
-    pub reasons: Vec<String>,
-    /// Conditions that need attention but do not make the cluster unhealthy, such as f < m.
-    pub warnings: Vec<String>,
-    /// The same faults and conditions as data, in the order of both lists.
-    #[serde(default)]
+    /// The faults, and then the conditions that only need attention.
     pub findings: Vec<health::HealthFinding>,
     /// Whether clients can read and write.
-    #[serde(default)]
     pub clients: Option<health::ClientService>,
     /// Whether the metadata service responded. If not, the fields that depend on it are defaults.
     pub metadata: bool,
@@ -70,40 +63,28 @@ pub struct Status {
     /// The devices that hold metadata.
     pub meta_devices: Vec<MetaDevice>,
     /// The space of all drives that are present.
-    #[serde(default)]
     pub space: Option<Space>,
     /// When the usable space runs out.
-    #[serde(default)]
     pub growth: Option<growth::Growth>,
     /// Whether writes to the default class are refused for lack of space.
-    #[serde(default)]
     pub full: bool,
     /// How many more losses the cluster survives in its present state.
-    #[serde(default)]
     pub tolerance_left: Option<Tolerance>,
     /// The further losses that every object survives, from the actual placement.
-    #[serde(default)]
     pub survives: Option<classes::Survival>,
     /// Free space that cannot be written; `null` while there is little.
-    #[serde(default)]
     pub stranded: Option<classes::Stranded>,
     /// Ports of enclosures that do not accept connections.
-    #[serde(default)]
     pub unreachable_ports: Vec<UnreachablePort>,
     /// Scheduled metadata backups; `null` if no enclosure that takes them responded.
-    #[serde(default)]
     pub backups: Option<crate::backups::Summary>,
     /// The storage classes.
-    #[serde(default)]
     pub classes: Vec<classes::ClassInfo>,
     /// Conversions to wider classes that would save space.
-    #[serde(default)]
     pub class_suggestions: Vec<classes::ClassSuggestion>,
     /// The build of every process.
-    #[serde(default)]
     pub processes: Vec<directory::ProcessVersion>,
-    /// Clocks that are over a minute from the time by which data expires. Needs cluster level 4.
-    #[serde(default)]
+    /// Clocks that are over a minute from the time by which data expires.
     pub wrong_clocks: Vec<WrongClock>,
 }
 
@@ -251,35 +232,25 @@ pub struct Drive {
     /// `null` until the node reports scrub progress.
     pub scrub: Option<Scrub>,
     /// All zero while the drive is absent.
-    #[serde(default)]
     pub space: Option<Space>,
     /// The host name of the enclosure; `null` until its process has reported it.
-    #[serde(default)]
     pub host: Option<String>,
     /// The folder on that host; `null` until the enclosure's process has reported it.
-    #[serde(default)]
     pub folder: Option<String>,
     /// The label of the drive's pool.
-    #[serde(default)]
     pub label: Option<String>,
     /// Whether an operator has drained or failed the drive or its enclosure. It takes no new data.
     /// This stays true when no shard is left.
-    #[serde(default)]
     pub draining: bool,
     /// The device, as last seen; `null` unless the drive's folder is its mount point.
-    #[serde(default)]
     pub hardware: Option<Device>,
     /// The last NVMe health log; `null` for other devices, and without the drive service.
-    #[serde(default)]
     pub health: Option<DeviceHealth>,
     /// The critical warning in words.
-    #[serde(default)]
     pub warnings: Vec<String>,
     /// Whether the device expects to fail.
-    #[serde(default)]
     pub predicts_failure: bool,
     /// The drive with its host, bay and serial number, as messages name it.
-    #[serde(default)]
     pub description: String,
 }
 
@@ -307,15 +278,12 @@ pub struct Volumes {
     /// Volumes with fewer than k members.
     pub unreadable: usize,
     /// A lower bound on the volumes that have k members, but a stripe with too few fragments.
-    #[serde(default)]
     pub partly_unreadable: usize,
     /// A lower bound on the volumes with so many unverified shards that stripes may be unreadable.
-    #[serde(default)]
     pub in_doubt: usize,
     /// Volumes that span fewer failure domains than their profile requires.
     pub violations: usize,
     /// Those of `violations` that the hardware could spread better, if it all worked and had room.
-    #[serde(default)]
     pub weakened: usize,
 }
 
@@ -329,7 +297,6 @@ pub struct MissingData {
     /// Further ranges of fragments that are known to be missing or corrupt.
     pub ranges: u64,
     /// The missing shards that are not rebuilt until something changes, by cause.
-    #[serde(default)]
     pub blocked: Vec<Blocked>,
 }
 

@@ -21,7 +21,7 @@ use subtle::ConstantTimeEq as _;
 
 const SCHEME: &str = "ENFILADE-HMAC-SHA256";
 
-/// The header that carries the challenge in every 401 response. Version 1 does not send it.
+/// The header that carries the challenge in every 401 response.
 pub(super) const CHALLENGE: &str = "x-enfilade-challenge";
 
 /// Present in a 401 response if signing again with its challenge may succeed.
@@ -162,7 +162,6 @@ impl ReplayGuard {
 pub struct Signer {
     credentials: RootCredentials,
     session_token: Option<String>,
-    allow_basic: bool,
     challenge: Mutex<String>,
 }
 
@@ -172,7 +171,6 @@ impl Signer {
         Self {
             credentials: credentials.clone(),
             session_token: None,
-            allow_basic: false,
             challenge: Mutex::default(),
         }
     }
@@ -185,26 +183,11 @@ impl Signer {
         }
     }
 
-    /// Whether a version-1 server may be sent the password over an unprotected connection.
-    pub fn allowing_basic(self, allow_basic: bool) -> Self {
-        Self {
-            allow_basic,
-            ..self
-        }
-    }
-
     /// Calls `send` with authentication headers, and again if the server asks for other ones. A
     /// request that is answered with 401 has had no effect.
-    ///
-    /// A version-1 server knows only HTTP Basic. It gets the password if the connection is
-    /// `confidential` (TLS or loopback), or the user has allowed it.
-    ///
-    /// # Errors
-    /// When `send` fails, or the password would have to cross the network in the clear.
     pub async fn exchange<B, F: Future<Output = Result<Response<B>>>>(
         &self,
         message: Message<'_>,
-        confidential: bool,
         send: impl Fn(HeaderMap) -> F,
     ) -> Result<Response<B>> {
         let mut attempts = 0;
@@ -215,13 +198,7 @@ impl Signer {
                 return Ok(response);
             }
             let Some(challenge) = response.headers().get(CHALLENGE) else {
-                ensure!(
-                    confidential || self.allow_basic,
-                    "the server does not accept signed requests (version 1 does not), and HTTP \
-                     Basic would send the password unencrypted: use an upgraded process, run the \
-                     command on the server's machine, or pass --allow-basic"
-                );
-                return send(self.basic_headers()?).await;
+                return Ok(response);
             };
             *self.challenge.lock() = challenge.to_str().unwrap_or_default().to_owned();
             if !response.headers().contains_key(STALE) || attempts == ATTEMPTS_MAX {
@@ -249,12 +226,6 @@ impl Signer {
         self.headers(&format!(
             "{SCHEME} {access_key}:{challenge}:{nonce:032x}:{mac}"
         ))
-    }
-
-    fn basic_headers(&self) -> Result<HeaderMap> {
-        let RootCredentials { user, password } = &self.credentials;
-        let pair = base64::engine::general_purpose::STANDARD.encode(format!("{user}:{password}"));
-        self.headers(&format!("Basic {pair}"))
     }
 
     fn headers(&self, authorization: &str) -> Result<HeaderMap> {
@@ -285,40 +256,5 @@ mod tests {
         assert!(used.insert(100, 0, 100));
         assert_eq!(used.nonces.len(), 1);
         assert!(!used.insert(2, 7, 100));
-    }
-
-    /// The authorization schemes that a server without signatures receives.
-    async fn sent_to_version_1(allow_basic: bool, confidential: bool) -> (bool, Vec<String>) {
-        let credentials = RootCredentials::generate(&Env::seeded(1));
-        let schemes = Mutex::new(Vec::new());
-        let server = |headers: HeaderMap| {
-            let (scheme, _) = headers[AUTHORIZATION]
-                .to_str()
-                .unwrap()
-                .split_once(' ')
-                .unwrap();
-            schemes.lock().push(scheme.to_owned());
-            let status = if scheme == "Basic" { 200 } else { 401 };
-            async move { Ok(Response::builder().status(status).body(())?) }
-        };
-        let message = Message {
-            method: &Method::GET,
-            target: "/admin/v1/status",
-            body: b"",
-        };
-        let signer = Signer::new(&credentials).allowing_basic(allow_basic);
-        let succeeded = signer.exchange(message, confidential, server).await.is_ok();
-        (succeeded, schemes.into_inner())
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn version_1_gets_the_password_only_in_confidence_or_by_consent() {
-        let both = (true, vec![SCHEME.to_owned(), "Basic".to_owned()]);
-        assert_eq!(sent_to_version_1(false, true).await, both);
-        assert_eq!(sent_to_version_1(true, false).await, both);
-        assert_eq!(
-            sent_to_version_1(false, false).await,
-            (false, vec![SCHEME.to_owned()])
-        );
     }
 }

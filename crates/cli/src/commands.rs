@@ -15,7 +15,7 @@ use super::render::printable_json;
 
 pub fn client(args: &AdminArgs) -> Result<AdminClient> {
     let layout = Layout::new(&args.data);
-    let signer = signer(&root_file(&layout))?.allowing_basic(args.allow_basic);
+    let signer = signer(&root_file(&layout))?;
     AdminClient::for_command(&args.admin, args.ca_cert.as_deref(), &layout, signer)
 }
 

@@ -1,6 +1,4 @@
 //! The commands of `enfilade` that call the admin API, with their flags and their output.
-//!
-//! This crate is internal to the binary: its items may change in any release.
 
 mod bucket;
 pub mod cluster;
@@ -59,9 +57,6 @@ pub struct AdminArgs {
     /// PEM file with the certificate authority, or the certificate itself, of an https admin API.
     #[arg(long, value_name = "FILE", env = "ENFILADE_CA_CERT")]
     pub ca_cert: Option<PathBuf>,
-    /// Sends the password unencrypted to a remote version-1 server, which cannot verify signatures.
-    #[arg(long, env = "ENFILADE_ALLOW_BASIC", value_parser = BoolishValueParser::new())]
-    pub(crate) allow_basic: bool,
     /// Prints JSON.
     #[arg(long)]
     pub json: bool,

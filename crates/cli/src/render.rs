@@ -10,7 +10,8 @@ use enfilade_admin::model::directory::ProcessVersion;
 use enfilade_admin::model::{
     BucketUsage, Drive, Enclosure, Fault, Group, Scrub, Space, Status, Volume,
 };
-use enfilade_admin::status::{durability, duration, group_name, word};
+use enfilade_admin::status::{durability, group_name, word};
+use enfilade_host::plural::duration;
 use enfilade_placement::units::ByteSize;
 
 pub use self::table::table;

@@ -84,7 +84,6 @@ impl Kernel {
     }
 
     /// The kernel that is fastest if a thread has `streams` to hash.
-    #[doc(hidden)]
     pub const fn suited_to(self, streams: usize) -> Self {
         match self {
             // A row takes as long as two pairs do one after the other.

@@ -33,7 +33,6 @@ impl Md5 {
 
     /// Completes the partial block, or starts one if less than a block remains. Returns the
     /// remainder, which is empty or block-aligned and at least one block long.
-    #[doc(hidden)]
     pub fn fill_tail<'a>(&mut self, bytes: &'a [u8]) -> &'a [u8] {
         let held = self.held();
         if held == 0 && bytes.len() >= BLOCK {
@@ -53,7 +52,6 @@ impl Md5 {
 
     /// A lane for hashing whole blocks. Valid only at a block boundary, and must be followed by
     /// [`Md5::advance`].
-    #[doc(hidden)]
     pub fn lane<'a>(&'a mut self, blocks: &'a [[u8; BLOCK]]) -> Lane<'a> {
         debug_assert!(blocks.is_empty() || self.held() == 0);
         let words = &mut self.words;
@@ -61,7 +59,6 @@ impl Md5 {
     }
 
     /// Records that a lane hashed `blocks` blocks.
-    #[doc(hidden)]
     pub fn advance(&mut self, blocks: usize) {
         self.len += (blocks * BLOCK) as u64;
     }

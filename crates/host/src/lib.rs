@@ -1,7 +1,5 @@
 //! The host facilities of processes and commands: configuration, credentials, files, the
 //! security of connections, logs, and the observers of S3 requests.
-//!
-//! This crate is internal to the binary: its items may change in any release.
 
 pub mod activity;
 pub mod audit;

@@ -18,30 +18,10 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
 static LOG: LineQueue = LineQueue::new();
 
-/// The default for `ENFILADE_LOG`: `info` for Enfilade, `warn` for libraries. s3s logs every client
-/// error with its body, and openraft warns of every election, so both are quieter.
-const FILTER_DEFAULT: &str = "warn,openraft=error,s3s=off,enfilade=info,\
-                              enfilade_placement=info,enfilade_cluster=info,\
-                              enfilade_storage_node=info,enfilade_gateway=info";
-
-/// Log targets of earlier releases, and the targets of that code now.
-const MOVED_TARGETS: [(&str, &str); 12] = [
-    ("enfilade_cluster", "enfilade_meta"),
-    ("enfilade_gateway::", "enfilade_gateway::front::"),
-    ("enfilade_gateway::", "enfilade_gateway::path::"),
-    ("enfilade_gateway::", "enfilade_gateway::store::"),
-    ("enfilade_gateway::", "enfilade_gateway::tasks::"),
-    ("enfilade::", "enfilade_host::"),
-    ("enfilade::admin", "enfilade_admin"),
-    ("enfilade::cli", "enfilade_cli"),
-    ("enfilade::share", "enfilade_cli::share"),
-    ("enfilade::role::keyring", "enfilade_admin::keyring"),
-    ("enfilade::role::transport", "enfilade_host::transport"),
-    (
-        "enfilade::role::transport::follower",
-        "enfilade_admin::follower",
-    ),
-];
+/// The default for `ENFILADE_LOG`: `info` for Enfilade, `warn` for libraries. A target covers all
+/// that begin with it. s3s logs every client error with its body, and openraft warns of every
+/// election, so both are quieter.
+const FILTER_DEFAULT: &str = "warn,openraft=error,s3s=off,enfilade=info";
 
 /// Starts logging, filtered by `ENFILADE_LOG` (`debug`, `warn,enfilade_cluster=trace`, ...).
 ///
@@ -59,7 +39,7 @@ pub fn init() -> Result<()> {
         Ok(text) if !text.is_empty() => text,
         _ => FILTER_DEFAULT.to_owned(),
     };
-    let filter = EnvFilter::try_new(with_moved_targets(&filter))
+    let filter = EnvFilter::try_new(&filter)
         .with_context(|| format!("ENFILADE_LOG: '{filter}' is not a valid filter"))?;
     tracing_subscriber::fmt()
         .with_env_filter(filter)
@@ -71,26 +51,6 @@ pub fn init() -> Result<()> {
     // The default hook is not called: it would block on standard error.
     std::panic::set_hook(Box::new(log_panic));
     Ok(())
-}
-
-/// Repeats each directive for the targets to which its code has moved.
-fn with_moved_targets(filter: &str) -> String {
-    let mut all = vec![filter.to_owned()];
-    for directive in filter
-        .split(',')
-        .filter(|one| one.starts_with("enfilade::") || one.starts_with("enfilade_"))
-    {
-        let (target, rest) =
-            directive.split_at(directive.find(['=', '[']).unwrap_or(directive.len()));
-        for (old, new) in MOVED_TARGETS {
-            // A target covers all that begin with it.
-            let below = target
-                .strip_prefix(old)
-                .or(old.starts_with(target).then_some(""));
-            all.extend(below.map(|below| format!("{new}{below}{rest}")));
-        }
-    }
-    all.join(",")
 }
 
 fn log_panic(panic: &PanicHookInfo<'_>) {
@@ -139,33 +99,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn filters_for_earlier_releases_select_the_code_that_has_moved() {
-        let selects = |filter, target| {
-            let targets: Targets = with_moved_targets(filter).parse().unwrap();
-            targets.would_enable(target, &Level::INFO)
-        };
-        assert!(selects(FILTER_DEFAULT, "enfilade_admin::server"));
-        assert!(selects(
-            "warn,enfilade::admin=info",
-            "enfilade_admin::server"
-        ));
-        assert!(selects(
-            "enfilade::audit::writer",
-            "enfilade_host::audit::writer"
-        ));
-        assert!(selects(
-            "enfilade::role=info",
-            "enfilade_admin::keyring::worker"
-        ));
-        assert!(selects("enfilade_cluster=info", "enfilade_meta::workers"));
-        assert!(selects(
-            "enfilade_gateway::tiering=info",
-            "enfilade_gateway::tasks::tiering::place"
-        ));
-        assert!(!selects("enfilade::role=info", "enfilade_admin::server"));
-        assert!(!selects(
-            "info,enfilade::admin=off",
-            "enfilade_admin::server"
-        ));
+    fn the_default_filter_covers_every_crate_of_ours_and_no_library() {
+        let targets: Targets = FILTER_DEFAULT.parse().unwrap();
+        for (target, is_logged) in [
+            ("enfilade::up", true),
+            ("enfilade_meta::client", true),
+            ("hyper", false),
+        ] {
+            assert_eq!(
+                targets.would_enable(target, &Level::INFO),
+                is_logged,
+                "{target}"
+            );
+        }
     }
 }

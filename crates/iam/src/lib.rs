@@ -7,7 +7,6 @@
 mod caller;
 mod decision;
 pub mod directory;
-#[doc(hidden)]
 pub mod minio;
 pub mod policy;
 pub mod session;

@@ -89,7 +89,7 @@ impl Objects {
     pub async fn put(&self, s3: &S3Client, index: u32) -> Result<(), RemoteError> {
         let headers = self.headers(index).await;
         let result = s3.put(&key(index), headers, self.body(index)).await;
-        result.map(drop)
+        result.map(drop).map_err(RemoteError::from)
     }
 
     /// The bytes of a part, counted from 0.
@@ -129,7 +129,7 @@ impl Objects {
             // The first error is the one to report.
             s3.abort_upload(key, upload).await.ok();
         }
-        result
+        Ok(result?)
     }
 
     /// The length of the ranges that [`Self::random_range`] returns.
@@ -164,7 +164,7 @@ impl Objects {
     }
 
     pub(crate) async fn head(&self, s3: &S3Client, index: u32) -> Result<(), RemoteError> {
-        s3.head(&key(index), None).await.map(drop)
+        s3.head(&key(index), None).await.map(drop).map_err(RemoteError::from)
     }
 
     /// Lists the first page. A short page is an error, because it would inflate the rate.

@@ -404,7 +404,6 @@ pub enum Answer {
 
 impl Answer {
     /// Adds the server's wall time to a response that carries one.
-    #[doc(hidden)]
     pub const fn at_wall_time(mut self, wall_ms: u64) -> Self {
         if let Self::Work(WorkAnswer::Status(status)) = &mut self {
             status.wall_ms = wall_ms;

@@ -117,7 +117,6 @@ impl Random for Generator {
 }
 
 /// Whether a simulation runs on this thread. Always false in a production build.
-#[doc(hidden)]
 #[inline]
 pub fn is_simulated() -> bool {
     cfg_select! {
@@ -127,7 +126,6 @@ pub fn is_simulated() -> bool {
 }
 
 /// The length of a page or a batch. A simulation may shorten it, so that little data takes several.
-#[doc(hidden)]
 #[inline]
 pub fn page<T: From<u8> + Ord>(len: T) -> T {
     #[cfg(any(test, feature = "test-util"))]
@@ -139,7 +137,6 @@ pub fn page<T: From<u8> + Ord>(len: T) -> T {
 
 /// A period that spares requests a failure, and on which no safety depends. A simulation may cut it
 /// to nothing.
-#[doc(hidden)]
 #[inline]
 pub fn courtesy(period: Duration) -> Duration {
     #[cfg(any(test, feature = "test-util"))]
@@ -186,7 +183,6 @@ where
 ///
 /// # Errors
 /// When the thread cannot be spawned.
-#[doc(hidden)]
 pub fn spawn_thread(name: String, work: impl FnOnce() + Send + 'static) -> io::Result<()> {
     if is_simulated() {
         // A host that is losing its power has no runtime.
@@ -198,7 +194,6 @@ pub fn spawn_thread(name: String, work: impl FnOnce() + Send + 'static) -> io::R
 }
 
 /// Waits for a future on a thread of [`spawn_blocking`] or `spawn_thread`.
-#[doc(hidden)]
 pub fn block_on<F: Future>(future: F) -> F::Output {
     #[cfg(any(test, feature = "test-util"))]
     if is_simulated() {
@@ -208,7 +203,6 @@ pub fn block_on<F: Future>(future: F) -> F::Output {
 }
 
 /// A producer's output callback. It returns `Break` once the receiver is dropped.
-#[doc(hidden)]
 pub type Give<'a, T> = dyn FnMut(T) -> ControlFlow<()> + 'a;
 
 /// Runs a producer on its own thread, buffering up to `ahead` items. In a simulation all items are
@@ -216,7 +210,6 @@ pub type Give<'a, T> = dyn FnMut(T) -> ControlFlow<()> + 'a;
 ///
 /// # Errors
 /// When the thread cannot be spawned.
-#[doc(hidden)]
 pub fn produce<T, F>(name: &str, ahead: usize, work: F) -> io::Result<mpsc::Receiver<T>>
 where
     T: Send + 'static,

@@ -1,12 +1,10 @@
 //! The metadata service of Enfilade without Raft and RocksDB: its contract, state machines and
 //! clients, and the utilities that every process shares.
 //!
-//! Nodes and gateways depend on this crate alone. Other programs use `enfilade-cluster`, which
-//! re-exports the modules that are covered by the compatibility promises.
+//! Nodes and gateways depend on this crate alone.
 
 pub mod api;
 pub mod backup;
-#[doc(hidden)]
 pub mod bugs;
 pub mod call;
 pub mod client;
@@ -16,7 +14,6 @@ pub mod env;
 pub mod file_lock;
 pub mod partition;
 pub mod read;
-#[doc(hidden)]
 pub mod reports;
 pub mod root;
 pub mod rows;

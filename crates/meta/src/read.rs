@@ -306,13 +306,11 @@ fn answer_work(
 }
 
 /// Compiles the condition of a search.
-#[doc(hidden)]
 pub fn compile(query: &SearchQuery) -> Result<Filter, MetadataError> {
     Filter::new(&query.condition).map_err(|error| MetadataError::Invalid(error.to_string()))
 }
 
 /// Serves a page of a search. A partition that has given away the first row would skip keys.
-#[doc(hidden)]
 pub fn search(
     rows: &dyn Rows,
     group: PartitionId,

@@ -43,22 +43,16 @@ pub(crate) mod pb {
 use addresses::{Addresses, Source};
 use expiry::Clocks;
 
-#[doc(hidden)]
 pub use link::Link;
-#[doc(hidden)]
 pub use pb::Envelope;
-#[doc(hidden)]
 pub use pb::metadata_client::MetadataClient as GrpcClient;
-#[doc(hidden)]
 pub use pb::metadata_server::{Metadata as GrpcService, MetadataServer as GrpcServer};
 
 /// Maximum message size. It fits a batch of [`APPEND_BYTES_MAX`] plus one large command, or a
 /// snapshot part.
-#[doc(hidden)]
 pub const MESSAGE_BYTES_MAX: usize = 16 << 20;
 
 /// Soft limit on the bytes of log entries per message; a single entry may exceed it.
-#[doc(hidden)]
 pub const APPEND_BYTES_MAX: usize = 4 << 20;
 
 /// The header that reports our incarnation to an authenticated caller from another one, which may
@@ -115,14 +109,12 @@ impl Identity {
         Self { tls, ..self }
     }
 
-    #[doc(hidden)]
     pub const fn tls(&self) -> Option<&PeerTls> {
         self.tls.as_ref()
     }
 
     /// A copy for a fresh process that supports levels up to `newest`.
     #[cfg(any(test, feature = "test-util"))]
-    #[doc(hidden)]
     pub fn up_to(&self, newest: Level) -> Self {
         Self {
             levels: Levels::up_to(newest),
@@ -131,13 +123,11 @@ impl Identity {
     }
 
     /// The cluster level known to this process, and the newest it supports (PROTOCOLS 10).
-    #[doc(hidden)]
     pub const fn levels(&self) -> &Levels {
         &self.levels
     }
 
     /// Encodes a value into an envelope of this cluster.
-    #[doc(hidden)]
     pub fn seal<T: Serialize>(&self, group: PartitionId, value: &T) -> Envelope {
         Envelope {
             cluster: Bytes::copy_from_slice(&self.cluster.to_bytes()),
@@ -152,7 +142,6 @@ impl Identity {
     }
 
     /// Builds a request that carries the credential.
-    #[doc(hidden)]
     pub fn request<T>(&self, message: T) -> Request<T> {
         if let Some(tls) = &self.tls {
             let headers = HeaderMap::from_iter([(AUTHORIZATION, tls.authorization())]);
@@ -168,7 +157,6 @@ impl Identity {
 
     /// Checks the credential of a request, in constant time. `certified` says whether it arrived
     /// over mutual TLS.
-    #[doc(hidden)]
     pub fn admit(&self, metadata: &MetadataMap, certified: bool) -> Result<(), Status> {
         let given = metadata
             .get("authorization")
@@ -184,7 +172,6 @@ impl Identity {
     /// Checks that an envelope belongs to this cluster and incarnation, records the cluster level
     /// that it carries, and checks that both the sender and this process support that level
     /// (PROTOCOLS 10).
-    #[doc(hidden)]
     pub fn check(&self, envelope: &Envelope) -> Result<(), Status> {
         if envelope.cluster != self.cluster.to_bytes()[..] {
             return Err(Status::permission_denied(
@@ -250,14 +237,12 @@ fn told_life(status: &Status) -> Option<Incarnation> {
 }
 
 /// Decodes the body of an envelope.
-#[doc(hidden)]
 pub fn open<T: DeserializeOwned>(envelope: &Envelope) -> Result<T, Status> {
     decode(&envelope.body).map_err(|error| Status::invalid_argument(error.to_string()))
 }
 
 /// A traffic class. Each has its own connection, so that bulk transfers do not delay heartbeats.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-#[doc(hidden)]
 pub enum Lane {
     /// Client requests.
     Calls,
@@ -353,14 +338,12 @@ impl Peers {
     }
 
     /// Records the enclosure and address of this process.
-    #[doc(hidden)]
     pub fn set_own(&self, id: EnclosureId, address: &str) {
         let _ = self.own.set((id, address.to_owned()));
     }
 
     /// Sends the local address with every request from now on. A process does so only once it holds
     /// replicas: a second claimant of its enclosure id must not attract their messages.
-    #[doc(hidden)]
     pub fn announce(&self) {
         let own = self.own.get().filter(|_| self.announcement.get().is_none());
         if let Some(Ok(header)) = own.map(|(id, at)| link::entry(*id, at).parse()) {
@@ -378,7 +361,6 @@ impl Peers {
     /// If the first topology has another address for this process, the cluster was renumbered or
     /// this process runs on a copy of its folder. The stored addresses may then lead to the
     /// original, and only the configured ones are used.
-    #[doc(hidden)]
     pub fn learn_topology(&self, topology: &Topology) {
         let enclosures = &topology.enclosures;
         self.first_topology.call_once(|| {
@@ -398,7 +380,6 @@ impl Peers {
         }
     }
 
-    #[doc(hidden)]
     pub const fn identity(&self) -> &Identity {
         &self.identity
     }
@@ -409,7 +390,6 @@ impl Peers {
     }
 
     /// Records a stored address. After a failure the peer's other addresses are tried.
-    #[doc(hidden)]
     pub fn learn_stored(&self, peer: EnclosureId, address: &str) {
         self.addresses.lock().add(peer, Source::Stored, address);
     }
@@ -425,7 +405,6 @@ impl Peers {
     }
 
     /// A client for a peer.
-    #[doc(hidden)]
     pub fn client(&self, peer: EnclosureId, lane: Lane) -> Result<GrpcClient<Link>, String> {
         self.client_on(peer, lane, 0)
     }

@@ -19,7 +19,6 @@ use crate::env::Clock;
 
 mod metrics;
 
-#[doc(hidden)]
 pub use self::metrics::{PANICS, UP};
 
 /// Delay before the first restart. It doubles with each consecutive panic.

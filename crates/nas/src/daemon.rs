@@ -334,21 +334,16 @@ fn describe(volume: &Volume, mount_point: &Path) -> Result<Value> {
 /// Tells the cluster that this server runs, and how. While requests fail, it also asks whether it
 /// is fenced.
 fn attend(volume: &Volume, mount_point: &Path, is_silent: &AtomicBool) -> Result<()> {
-    let mut due = Instant::now();
     let mut reported = None::<Instant>;
     while !volume.is_fenced() && !is_silent.load(SeqCst) {
         if volume.fault.lock().is_some() && !volume.config.read_only {
             let _ = volume.look_for_successor();
         }
-        if Instant::now() >= due {
-            let is_due = reported.is_none_or(|at| at.elapsed() >= REPORT_INTERVAL);
-            let state = is_due.then(|| describe(volume, mount_point).ok()).flatten();
-            reported = is_due.then(Instant::now).or(reported);
-            if volume.cluster.announce(false, state).is_err() && volume.fault.lock().is_none() {
-                // A cluster of a former release lacks the route.
-                due = Instant::now() + PROBE_INTERVAL;
-            }
-        }
+        let is_due = reported.is_none_or(|at| at.elapsed() >= REPORT_INTERVAL);
+        let state = is_due.then(|| describe(volume, mount_point).ok()).flatten();
+        reported = is_due.then(Instant::now).or(reported);
+        // The next round repeats it, and the volume reports an outage by itself.
+        let _ = volume.cluster.announce(false, state);
         thread::sleep(PRESENCE_INTERVAL);
     }
     Ok(())

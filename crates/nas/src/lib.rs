@@ -60,7 +60,6 @@ pub use self::recalls::PIN_MAX;
 pub use self::restore::{Restored, promote, restore};
 
 /// Runs the parsers on arbitrary input, for the fuzzer.
-#[doc(hidden)]
 pub fn fuzz(input: &[u8]) {
     use std::path::Component;
     if let Ok(mark) = mark::Mark::decode(input) {

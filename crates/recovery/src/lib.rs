@@ -2,8 +2,6 @@
 //!
 //! Saving has no coordinator. Every node derives the same holders from the root view, and each of
 //! them writes its own copy to its data drives.
-//!
-//! This crate is internal to the binary: its items may change in any release.
 
 pub mod catalog;
 mod changes;

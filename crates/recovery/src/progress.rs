@@ -41,14 +41,12 @@ pub struct Changes {
     /// The age of the state to which all its groups can be restored.
     pub age_ms: Option<u64>,
     /// Those of the round that has saved that state.
-    #[serde(default)]
     pub revisions: Revisions,
     /// Whether saving them keeps failing.
     pub overdue: bool,
     /// Whether the backup tier is far behind.
     pub tier_overdue: bool,
     /// How far back a restore is known to find its data.
-    #[serde(default)]
     pub undo_seconds: u64,
 }
 

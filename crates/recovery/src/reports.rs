@@ -27,13 +27,10 @@ pub struct Report {
     /// The Unix time at which its newest backup began.
     pub newest_time: Option<u64>,
     /// The same in milliseconds.
-    #[serde(default)]
     pub newest_ms: Option<u64>,
     /// Whether full backups are rare for their size, so that a restore relies on saved changes.
-    #[serde(default)]
     pub rolls_forward: bool,
     /// The saved changes of the enclosure's replicas.
-    #[serde(default)]
     pub changes: Option<progress::Changes>,
 }
 

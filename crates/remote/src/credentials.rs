@@ -6,13 +6,14 @@ use std::sync::Arc;
 use object_store::StaticCredentialProvider;
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey, AwsCredential, AwsCredentialProvider};
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 use crate::RemoteError;
 use crate::error::root_cause;
 use crate::transport::{Transport, retry_config};
 
-/// The proof of identity for a remote. `Debug` shows only the variant.
-#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// The credentials for a remote.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Credentials {
     /// Requests are not authenticated.
@@ -20,9 +21,7 @@ pub enum Credentials {
     None,
     /// An S3 key pair, or an Azure storage account and its key.
     Keys {
-        /// The access key id, or the account name.
         access_key: String,
-        /// The secret key.
         secret_key: String,
     },
     /// The JSON key of a Google service account, or the bearer token of a webhook.

@@ -131,29 +131,17 @@ impl From<ErrorResponse> for RemoteFailure {
     }
 }
 
-impl From<RemoteError> for RemoteFailure {
-    fn from(error: RemoteError) -> Self {
-        let response = None;
-        Self { error, response }
-    }
-}
-
-/// An error that a client can return: with the response, or without. `From` would do, but would
-/// break the inference of types in programs that convert a [`RemoteError`] with `?`.
-pub trait ClientError: From<RemoteError> {
-    /// Converts a failure.
-    fn of(failure: RemoteFailure) -> Self;
-}
-
-impl ClientError for RemoteError {
-    fn of(failure: RemoteFailure) -> Self {
+/// For callers that decide by the kind alone.
+impl From<RemoteFailure> for RemoteError {
+    fn from(failure: RemoteFailure) -> Self {
         failure.error
     }
 }
 
-impl ClientError for RemoteFailure {
-    fn of(failure: RemoteFailure) -> Self {
-        failure
+impl From<RemoteError> for RemoteFailure {
+    fn from(error: RemoteError) -> Self {
+        let response = None;
+        Self { error, response }
     }
 }
 

@@ -20,7 +20,7 @@ pub mod xml;
 
 pub use self::credentials::Credentials;
 pub use self::endpoint::{Endpoint, Location};
-pub use self::error::{ClientError, ErrorResponse, RemoteError, RemoteFailure, find_cause};
+pub use self::error::{ErrorResponse, RemoteError, RemoteFailure, find_cause};
 pub use self::meter::{Account, Meter, Usage};
 pub use self::options::{Checksum, Options, RestoreSpeed};
 pub use self::tier::{Access, Expiry, Listed, MARKER, Marker, PROGRESS, Seal, Stored, TierStore};

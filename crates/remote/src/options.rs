@@ -97,7 +97,7 @@ pub struct Options {
     pub restore_speed: RestoreSpeed,
     /// The days for which a restored copy stays online.
     pub restore_days: Option<u32>,
-    /// The age at which a pack is rewritten for a single deleted member. It requires level 4.
+    /// The age at which a pack is rewritten for a single deleted member.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub erase_days: Option<u32>,
     /// Whether uploads are read back even if the provider checks them.

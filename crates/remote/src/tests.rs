@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
 
+use crate::RemoteError;
 use crate::RemoteError::{Changed, Denied, NotFound, Rejected, Unavailable};
 use crate::credentials::ambient_s3;
 use crate::mock::{MockServer, error, header, response};
@@ -124,7 +125,11 @@ async fn throttling_is_retried_a_bounded_number_of_times() {
     bucket.put("a", headers.clone(), body()).await.unwrap();
     let results = [
         tier.put("a", body()).await,
-        bucket.put("a", headers, body()).await.map(drop),
+        bucket
+            .put("a", headers, body())
+            .await
+            .map(drop)
+            .map_err(RemoteError::from),
     ];
     for result in results {
         assert!(matches!(&result, Err(Unavailable(text)) if text.contains("SlowDown")));
@@ -139,7 +144,11 @@ async fn an_error_repeats_only_the_code_and_message_of_a_response() {
     let server = MockServer::start(move |_| response(403, &[], body)).await;
     let (tier, bucket) = clients(&server.url);
     let listed = tier.list("", None).try_collect::<Vec<_>>().await.map(drop);
-    for result in [listed, tier.probe(1).await, bucket.probe().await] {
+    for result in [
+        listed,
+        tier.probe(1).await,
+        bucket.probe().await.map_err(RemoteError::from),
+    ] {
         let Err(Denied(text)) = result else {
             panic!("{result:?}");
         };
@@ -156,7 +165,10 @@ async fn a_bucket_in_another_region_is_reported_with_the_flag() {
     let moved = |_| response(301, &[("x-amz-bucket-region", "eu-north-1")], "");
     let server = MockServer::start(moved).await;
     let (tier, bucket) = clients(&server.url);
-    for result in [tier.probe(1).await, bucket.probe().await] {
+    for result in [
+        tier.probe(1).await,
+        bucket.probe().await.map_err(RemoteError::from),
+    ] {
         assert!(matches!(&result, Err(Rejected(text)) if text.contains("--region eu-north-1")));
     }
 }
@@ -176,7 +188,7 @@ async fn a_silent_server_times_out() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let (tier, bucket) = clients(&format!("http://{}", listener.local_addr().unwrap()));
     assert!(matches!(tier.head("a").await, Err(Unavailable(_))));
-    assert!(matches!(bucket.probe().await, Err(Unavailable(_))));
+    assert!(bucket.probe().await.unwrap_err().is_unavailable());
 }
 
 #[tokio::test]
@@ -293,7 +305,9 @@ async fn an_error_in_a_successful_completion_is_an_error() {
     let result = bucket
         .complete_upload("a", "id", &[], HeaderMap::new())
         .await;
-    assert!(matches!(&result, Err(Unavailable(text)) if text.contains("InternalError")));
+    assert!(
+        matches!(result.unwrap_err().error, Unavailable(text) if text.contains("InternalError"))
+    );
 }
 
 #[tokio::test]
@@ -310,7 +324,10 @@ async fn a_webhook_gets_its_token_and_is_not_redirected() {
     let endpoint = Location::Webhook(format!("{}/hook?a=b", server.url)).into();
     let webhook = Webhook::open(&endpoint, &Credentials::Secret("t".to_owned())).unwrap();
     webhook.post("{}".into()).await.unwrap();
-    assert!(matches!(webhook.post("[]".into()).await, Err(Rejected(_))));
+    assert!(matches!(
+        webhook.post("[]".into()).await.unwrap_err().error,
+        Rejected(_)
+    ));
     assert_eq!(*seen.lock(), ["/hook?a=b Bearer t"; 2]);
     assert!(Webhook::open(&endpoint, &Credentials::Secret("a\nb".to_owned())).is_err());
 }

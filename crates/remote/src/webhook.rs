@@ -58,12 +58,7 @@ impl Webhook {
 
     /// Posts the document once. Only a 2xx status is a success; a redirect is not followed.
     /// After an error, the receiver may still have processed the document.
-    pub async fn post(&self, json: Bytes) -> Result<(), RemoteError> {
-        self.post_detailed(json).await.map_err(|it| it.error)
-    }
-
-    /// As [`Self::post`], with the response in the error.
-    pub async fn post_detailed(&self, json: Bytes) -> Result<(), RemoteFailure> {
+    pub async fn post(&self, json: Bytes) -> Result<(), RemoteFailure> {
         let mut request = HttpRequest::new(json.into());
         *request.method_mut() = Method::POST;
         *request.uri_mut() = self.url.clone();

@@ -12,6 +12,7 @@ mod viewer;
 use enfilade_placement::BucketId;
 use std::net::IpAddr;
 use std::time::Duration;
+use utoipa::ToSchema;
 
 use enfilade_iam::Caller;
 use enfilade_meta::api::document::Documents;
@@ -39,24 +40,23 @@ const PAGE_BYTES_MAX: usize = 2 << 20;
 const SEARCH_BYTES: usize = PAGE_BYTES_MAX + (2 << 20);
 
 /// A request for one page of a search.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct SearchRequest {
-    /// The name of the bucket.
     pub bucket: String,
-    /// The expression. A blank one matches every object.
+    /// A condition in the SQL dialect of S3 Select. A blank one matches every object.
     #[serde(default)]
     pub expression: String,
-    /// Only keys that begin with this.
+    /// Examines only the keys that begin with this. A literal star is written `\*`.
     #[serde(default)]
     pub prefix: String,
-    /// Only this key.
+    /// Examines only this key.
     #[serde(default)]
     pub key: Option<String>,
     /// The most objects of the page, from 1 to 1,000, which is the default.
     #[serde(default)]
     pub limit: Option<u32>,
-    /// The [`SearchResults::next`] of the previous page.
+    /// The `next` of the previous page, from any process.
     #[serde(default)]
     pub after: Option<String>,
 }

@@ -14,6 +14,7 @@ use enfilade_meta::api::work::{JobId, OutboxEntry, Queue, WorkStatus};
 use enfilade_meta::env::Env;
 use enfilade_placement::BucketId;
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 use super::state::{BACKOFF_MAX, BACKOFF_MIN, TaskState, WAIT_MAX, printable};
 use super::{JobError, JobSpec, catalog, report};
@@ -172,11 +173,9 @@ pub(super) fn is_discard_requested(documents: &Documents, job: JobId) -> bool {
 }
 
 /// A queue entry that was set aside.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct AsideEntry {
-    /// The name of its bucket.
     pub bucket: String,
-    /// Its key.
     pub key: String,
     /// The time since it was queued.
     pub age_seconds: u64,

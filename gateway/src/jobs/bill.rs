@@ -2,6 +2,7 @@
 
 use enfilade_meta::api::residency::RemoteId;
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 use super::TaskContext;
 use crate::store::remotes::{Price, Remote};
@@ -10,26 +11,23 @@ use crate::store::remotes::{Price, Remote};
 pub(super) const MONEY_PARTS: u128 = 1 << 40;
 
 /// The requests and bytes that a job would cause at the providers of tiers.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 pub struct Bill {
     /// PUT and POST requests.
     pub write_requests: u64,
     /// GET and HEAD requests.
     pub read_requests: u64,
-    /// Requests to restore archived objects.
     pub restore_requests: u64,
-    /// Bytes sent.
     pub upload_bytes: u64,
-    /// Bytes received.
     pub download_bytes: u64,
     /// The longest minimum storage period of the uploads.
     pub minimum_days: u32,
-    /// `None` unless every tier that is concerned has prices.
+    /// Only if every tier that is concerned has prices.
     pub cost: Option<Cost>,
 }
 
 /// Money, in millionths of the currency of the prices.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 pub struct Cost {
     /// For the requests and transfers.
     pub once_micros: u64,

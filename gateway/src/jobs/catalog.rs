@@ -8,6 +8,7 @@ use enfilade_meta::api::work::{JobId, Queue, TaskOp, WorkStatus};
 use enfilade_meta::env::Env;
 use enfilade_placement::{BucketId, RequestId};
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 use super::spec::SUBMITTED_END;
 use super::state::TaskState;
@@ -22,19 +23,14 @@ use crate::store::rules::{extraction, inline, lifecycle, tiering};
 /// The kind of a job's document. Its name is the id in hex.
 const KIND: &str = "job";
 
-/// The state of a job.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+/// The state of a job. A job is `done` even if single objects have failed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum JobState {
-    /// Gateways claim its tasks.
     Running,
-    /// An operator has paused it.
     Paused,
-    /// All its tasks have completed. Single objects may have failed.
     Done,
-    /// A task met an error that a retry does not fix.
     Failed,
-    /// An operator has cancelled it.
     Cancelled,
 }
 
@@ -71,7 +67,7 @@ pub(super) struct JobRecord {
     /// The result of a dry run that concerns tiers, once it has ended.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) bill: Option<Bill>,
-    /// Its budget and, once it has ended, its charges. They require level 4.
+    /// Its budget and, once it has ended, its charges.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) costs: Option<Costs>,
 }
@@ -336,7 +332,7 @@ pub async fn submit_with(
     submit_within(metadata, env, spec, None, edits).await
 }
 
-/// Like [`submit_with`], with a [budget](Costs::budget_micros), which requires level 4.
+/// Like [`submit_with`], with a [budget](Costs::budget_micros).
 ///
 /// # Errors
 /// As for [`submit`].
@@ -514,7 +510,7 @@ pub(super) async fn pause_for_budget(
 }
 
 /// Sets or removes the budget of a move or of a pass of rules, and resumes the job if its budget
-/// had paused it. It requires level 4.
+/// had paused it.
 ///
 /// # Errors
 /// As for [`control`].

@@ -5,7 +5,7 @@ use enfilade_meta::api::root::Bucket;
 
 use super::{JobSpec, READ_ONLY, catalog};
 
-/// The kind of the document of a bucket that a live import has created. Requires level 4.
+/// The kind of the document of a bucket that a live import has created.
 pub(crate) const LIVE_IMPORT: &str = "live-import";
 
 /// Whether a bucket is read-only.

@@ -7,6 +7,7 @@ use enfilade_meta::api::residency::RemoteId;
 use enfilade_meta::api::root::RootView;
 use enfilade_meta::api::work::{JobId, Queue, Task, WorkStatus};
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 use super::aside::Aside;
 use super::catalog::{self, Job};
@@ -14,53 +15,50 @@ use super::state::{TaskState, printable};
 use super::{Bill, Costs, JobSpec, JobState, Shape, aside, schedule, slices, warnings};
 use crate::store::remotes;
 
-/// The state and progress of a job.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+/// A background job.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[schema(as = Job)]
 pub struct JobReport {
-    /// Twelve hex digits, or the name of a standing job, such as `garbage-COLD`.
+    /// Twelve hexadecimal digits, or the name of a standing job, such as `garbage-COLD`.
     pub id: String,
     /// Its kind, such as `migrate`.
     pub kind: String,
     /// The bucket, prefix and remote that it works on.
     pub subject: String,
-    /// Its state.
     pub state: JobState,
     /// Whether it exists as long as its rules or its remote, instead of ending.
     pub standing: bool,
-    /// Whether it only reports what it would do.
+    /// Whether it changes nothing.
     pub dry_run: bool,
     /// The Unix time of its submission.
     pub created_ms: Option<u64>,
     /// The Unix time of its end.
     pub ended_ms: Option<u64>,
-    /// Versions or queue entries examined.
+    /// The versions or queue entries that it examined.
     pub scanned: u64,
-    /// An upper estimate of the final value of `scanned`, if one is known.
+    /// An upper estimate of the final value of `scanned`.
     pub total: Option<u64>,
-    /// Objects acted on.
+    /// The objects that it acted on.
     pub objects: u64,
     /// The size of those objects.
     pub bytes: u64,
-    /// Objects that the job had to leave.
+    /// The objects that it left alone.
     pub skipped: u64,
-    /// Objects on which the job failed.
+    /// The objects on which it failed.
     pub failed: u64,
-    /// The first findings or errors.
+    /// The first 20 findings.
     pub notes: Vec<String>,
-    /// The cause of its failure, or of a task's retries.
+    /// The cause of its failure or its retries.
     pub error: Option<String>,
     /// The queue that it delivers.
     pub backlog: Option<Backlog>,
     /// Its tasks, until it has ended.
     pub tasks: Vec<TaskReport>,
-    /// Objects that wait for a provider to restore them.
-    #[serde(default)]
+    /// The objects that wait for a provider to restore them.
     pub waiting: u64,
-    /// The charges that a dry run expects.
-    #[serde(default)]
+    /// The charges that a dry run expects, once it has ended.
     pub bill: Option<Bill>,
-    /// Effects that its operator may not expect, and doubtful parts of its search expression.
-    #[serde(default)]
+    /// Effects that its operator may not expect, such as accents that its search expression misses.
     pub warnings: Vec<String>,
 }
 
@@ -84,34 +82,30 @@ impl JobReport {
 }
 
 /// The part of a job in one partition, or a slice of that.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[schema(as = Task)]
 pub struct TaskReport {
-    /// The partition.
     pub partition: u32,
     /// `waiting`, `running`, `retrying` or `done`.
     pub state: String,
     /// The gateway that runs it.
     pub holder: Option<String>,
-    /// Versions or queue entries examined.
     pub scanned: u64,
     /// The cause of its last failed attempt.
     pub error: Option<String>,
 }
 
 /// The entries of a queue in all partitions.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 pub struct Backlog {
-    /// The number of entries.
     pub entries: u64,
-    /// The age of the oldest.
+    /// The age of the oldest entry.
     pub oldest_seconds: u64,
-    /// Entries dropped because the queue was full.
+    /// The entries that were dropped because the queue was full.
     pub dropped: u64,
-    /// Entries that were set aside, and delay no other key.
-    #[serde(default)]
+    /// The entries that were set aside, and delay no other key.
     pub set_aside: u64,
     /// Those of them that failed. The others wait for a restore, or for an earlier entry.
-    #[serde(default)]
     pub failing: u64,
 }
 

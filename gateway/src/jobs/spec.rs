@@ -9,6 +9,7 @@ use enfilade_meta::api::search::Condition;
 use enfilade_meta::api::work::{JobId, Queue};
 use enfilade_placement::{BucketId, VolumeId};
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 use super::Shape;
 use super::state::printable;
@@ -163,12 +164,12 @@ pub enum JobSpec {
         /// The tier.
         tier: RemoteId,
     },
-    /// Moves the remaining blobs of sparse volumes into open ones. Requires level 3.
+    /// Moves the remaining blobs of sparse volumes into open ones.
     Merge {
         /// The volumes.
         volumes: BTreeSet<VolumeId>,
     },
-    /// Returns the keys under a prefix to their state at an earlier time. Requires level 4.
+    /// Returns the keys under a prefix to their state at an earlier time.
     Rollback {
         /// The bucket.
         bucket: BucketId,
@@ -181,12 +182,12 @@ pub enum JobSpec {
         /// Counts objects and bytes, and changes nothing.
         dry_run: bool,
     },
-    /// Moves the versions of all buckets that follow the default class to it. Requires level 4.
+    /// Moves the versions of all buckets that follow the default class to it.
     Widen {
         /// The name of the default class when the job was submitted.
         class: String,
     },
-    /// Makes the bucket of a live import follow its source once. Requires level 4.
+    /// Makes the bucket of a live import follow its source once.
     CatchUp {
         /// The local bucket; `None` in the dry run of a first pass.
         bucket: Option<BucketId>,
@@ -220,15 +221,13 @@ pub struct PassOptions {
     pub allow_deletes: u64,
 }
 
-/// The direction of a [`JobSpec::Move`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+/// `premigrate` adds a copy on a tier, `migrate` also frees the local data, and `recall` stores it
+/// locally again.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum MoveAction {
-    /// Adds a copy on a tier.
     Premigrate,
-    /// Adds a copy on a tier, then frees the local data.
     Migrate,
-    /// Stores the data locally again.
     Recall,
 }
 

@@ -35,7 +35,7 @@ const SESSIONS_MAX: usize = 2048;
 const SESSION_CONTEXT: &[u8] = b"session-token";
 
 /// The kind of the documents that hold the URL of an OpenID Connect provider's HTTP proxy. They
-/// have the provider's name, and require level 4.
+/// have the provider's name.
 pub const OIDC_PROXY: &str = "oidc-proxy";
 
 /// The proxy through which an OpenID Connect provider is reached, if it has one.

@@ -85,7 +85,7 @@ impl Drainer {
         let document = event.document(&store.region, key, entry.sequence, version);
         let len = document.len() as u64;
         let webhook = store.remotes.webhook(self.0).await?;
-        let Err(error) = webhook.post_detailed(document).await else {
+        let Err(error) = webhook.post(document).await else {
             store.remotes.report(self.0, Ok(()));
             task.progress(|progress| {
                 progress.objects += 1;

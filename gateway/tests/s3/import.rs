@@ -74,6 +74,7 @@ impl Sites {
         let options = ImportOptions {
             source: SOURCE,
             skip_unreadable,
+            accept_loss: false,
         };
         let metadata = &self.here.metadata;
         let documents = DocumentCache::new(metadata.clone());
@@ -109,13 +110,11 @@ impl Sites {
         let options = ImportOptions {
             source,
             skip_unreadable,
+            accept_loss,
         };
         let (metadata, env) = (&*self.here.metadata, Env::real());
         let documents = DocumentCache::new(self.here.metadata.clone());
-        let id = match accept_loss {
-            true => import::start_accepting_loss(metadata, &env, &documents, "new", options).await,
-            false => import::start(metadata, &env, &documents, "new", options).await,
-        };
+        let id = import::start(metadata, &env, &documents, "new", options).await;
         let job = self.ended(id.unwrap()).await;
         let result = |job: &JobReport| {
             let counts = [job.objects, job.skipped, job.failed];

@@ -27,7 +27,7 @@ pub struct AppendHeader {
     pub blob: BlobId,
     /// The number of the first stripe within the blob.
     pub first_stripe: u32,
-    /// One entry per fragment, for consecutive stripes. From level 4, an append without any
+    /// One entry per fragment, for consecutive stripes. An append without any
     /// delivers only its commit marks.
     pub fragments: Vec<FragmentHeader>,
     /// The blob's owner. Gateways send it with every append (PROTOCOLS 19).

@@ -71,7 +71,7 @@ pub enum Cause {
     /// Rewriting logs without their dead data.
     Compaction,
     /// Repairing a stripe with too few sources. A read also returns fragments that are marked as
-    /// corrupt, if their checksums match; they may be silently corrupt. Needs cluster level 3.
+    /// corrupt, if their checksums match; they may be silently corrupt.
     Salvage,
 }
 
@@ -112,7 +112,7 @@ pub trait ShardClient: Send + Sync + 'static {
     async fn inventory(&self, request: InventoryRequest) -> Result<InventoryPage, ShardError>;
 
     /// Evaluates a query on ranges of data fragments. The response has one entry per range, in
-    /// order. Needs cluster level 2.
+    /// order.
     ///
     /// The node verifies each range against its stored checksums first, and declines any range that
     /// it cannot read or evaluate. Dropping the future stops the evaluation. The default

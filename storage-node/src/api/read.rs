@@ -108,9 +108,6 @@ pub enum Completeness {
     All,
 }
 
-/// The former name of [`Completeness`].
-pub use self::Completeness as Knows;
-
 impl InventoryBlob {
     /// The stripe number and length of each fragment.
     pub fn fragments(&self) -> impl Iterator<Item = (u32, u32)> + '_ {

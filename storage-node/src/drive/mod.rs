@@ -29,7 +29,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use rustix::io::Errno;
 
-use crate::pool::{self, BLOCK};
+use crate::pool::BLOCK;
 
 /// An error from a drive operation.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -118,9 +118,6 @@ pub enum Open {
     New,
 }
 
-/// The former name of [`pool::IDLE_LIMIT`].
-pub const READ_MEMORY_KEPT: usize = pool::IDLE_LIMIT;
-
 /// Maximum size of the data that the process has read ahead of any request, in bytes.
 pub const READ_AHEAD_MEMORY: usize = file::PREFETCHED_BYTES_MAX;
 
@@ -147,15 +144,6 @@ pub enum ReadMode {
 /// An asynchronous read. Resolves to `None` if the caller must fall back to a blocking read. Its
 /// resources are released when the device completes it, even if the future was dropped.
 pub type QueuedRead = BoxFuture<'static, Option<Bytes>>;
-
-/// The former name of [`ReadMode`].
-pub type Way = ReadMode;
-
-/// The former name of [`ReadGuard`].
-pub type Hold = ReadGuard;
-
-/// The former name of [`QueuedRead`].
-pub type Queued = QueuedRead;
 
 /// One drive: a directory of files.
 ///

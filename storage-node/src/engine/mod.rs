@@ -62,21 +62,6 @@ pub use self::rows::ShardKey;
 pub use self::scrub::{ScrubError, ScrubState, ScrubStats};
 pub(crate) use self::throttle::background::{Throttle, TrafficClass};
 
-/// The former name of [`MissingLog`].
-pub type Gone = MissingLog;
-
-/// The former name of [`CompactionStats`].
-pub type Compacted = CompactionStats;
-
-/// The former name of [`ReindexStats`].
-pub type Rebuilt = ReindexStats;
-
-/// The former name of [`ScrubStats`].
-pub type Scrubbed = ScrubStats;
-
-/// The former name of [`SpaceUsage`].
-pub type Fill = SpaceUsage;
-
 /// The folder of the logs.
 const SHARDS: &str = "shards";
 

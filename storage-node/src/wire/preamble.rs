@@ -38,7 +38,7 @@ pub(crate) struct Preamble<'a> {
     pub(crate) authorization: &'a [u8],
     /// Whether the connection ends after this call.
     pub(crate) closes: bool,
-    /// Set by `Verifier: receiver`, which a node of level 1 ignores.
+    /// Set by `Verifier: receiver`.
     pub(crate) verifier: Verifier,
     /// The number of the call, on a shared connection.
     pub(crate) call: Option<u64>,

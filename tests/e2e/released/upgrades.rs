@@ -7,7 +7,7 @@ use aws_sdk_s3::Client;
 use aws_sdk_s3::types::{
     CompletedMultipartUpload, CompletedPart, ServerSideEncryption, Tag, Tagging,
 };
-use enfilade_cluster::api::level::Level;
+use enfilade_meta::api::level::Level;
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 
 use super::archive::{Archive, Upload};

@@ -13,6 +13,7 @@ use enfilade_meta::testing::eventually;
 use serde_json::Value;
 use tempfile::TempDir;
 
+use crate::cluster::Findings as _;
 use crate::cluster::{self, Cluster, bytes};
 use crate::refused;
 use crate::tier_conformance::SMALL;
@@ -101,7 +102,7 @@ async fn assert_reads(cluster: &Cluster, keys: &[&str]) {
 }
 
 async fn assert_read_only(cluster: &Cluster) {
-    let warnings = async || cluster.status().await["warnings"].to_string();
+    let warnings = async || cluster.status().await.warnings().to_string();
     eventually(|| async { warnings().await.contains("tier COLD is read-only") }).await;
     cluster.await_health(true).await;
     refuse(cluster, "tier audit COLD --repair", "tier claim").await;

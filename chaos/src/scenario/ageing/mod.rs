@@ -192,7 +192,7 @@ impl Run {
             ensure!(
                 status.missing.shards == 0,
                 "volumes lack members: {:?}",
-                status.reasons
+                status.failures()
             );
             if half == turnover {
                 let command = ["bucket", "set", "chaos", "--class", "WIDE", "--json"];
@@ -239,7 +239,7 @@ impl Run {
                 left + status.missing.shards + status.missing.ranges == 0,
                 "{left} shards have not moved; missing: {:?}, {:?}",
                 status.missing,
-                status.reasons
+                status.failures()
             );
             Ok(())
         })

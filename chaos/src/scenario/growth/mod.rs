@@ -321,7 +321,7 @@ impl Growth {
     async fn left(&self) -> anyhow::Result<Left> {
         let ask = self.ask()?;
         let status = ask.status().await?;
-        let reasons = status.reasons.into_iter();
+        let reasons = status.failures().into_iter();
         let reasons = reasons.filter(|reason| !is_rows(reason) && !self.lost.explains(reason));
         let mut other: Vec<String> = reasons.collect();
         let moves = Moves::ask(&ask).await?;

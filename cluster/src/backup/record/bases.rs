@@ -6,12 +6,12 @@ use std::fs;
 use std::ops::ControlFlow;
 use std::time::Duration;
 
+use enfilade_meta::api::root::RootView;
 use enfilade_meta::backup::changes::{Chain, Frame, Kind, Place};
 use enfilade_placement::PartitionId;
 
 use super::continuity::end_after;
 use super::{ChainDrive, Recorder, Tail, Tails, no_space};
-use crate::api::root::RootView;
 use crate::backup::BackupError;
 use crate::backup::file::Writer;
 use crate::backup::write::sync;

@@ -9,15 +9,15 @@ use std::time::Duration;
 
 use enfilade_meta::backup::changes::{Chain, Change, Kind, Place};
 use enfilade_meta::bugs::Bug;
+use enfilade_meta::env::{self, Env};
+use enfilade_meta::wire::Identity;
 use enfilade_placement::{ClusterId, Incarnation};
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 
 use super::{ChainDrive, Recorder};
 use crate::backup::BackupError;
-use crate::env::{self, Env};
 use crate::raft::groups::{Group, SavedEnd, SetBack};
-use crate::wire::Identity;
 
 /// A drive that hangs delays the start by this much.
 const READ_TIMEOUT: Duration = Duration::from_secs(5);

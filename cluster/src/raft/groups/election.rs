@@ -6,13 +6,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use enfilade_meta::env::Clock;
 use enfilade_placement::PartitionId;
 use openraft::Raft;
 use openraft::errors::RaftError;
 use openraft::raft::AppendEntriesRequest;
 
 use super::{Group, Groups};
-use crate::env::Clock;
 use crate::raft::catch_up::CatchUpTracker;
 use crate::raft::messages::AppendResponse;
 use crate::raft::state_machine::GroupState;

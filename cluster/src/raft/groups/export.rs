@@ -3,14 +3,14 @@
 use std::io;
 use std::sync::Arc;
 
+use enfilade_meta::api::encoding::decode;
 use enfilade_meta::backup::changes::{Place, Range};
+use enfilade_meta::partition;
 use enfilade_placement::PartitionId;
 use openraft::EntryPayload;
 use openraft::entry::RaftEntry as _;
 
 use super::Group;
-use crate::api::encoding::decode;
-use crate::partition;
 use crate::raft::snapshot::{self, Export};
 use crate::raft::store::{RowRange, RowSink};
 use crate::raft::types::{Entry, Position};
@@ -48,7 +48,7 @@ impl Group {
         sink: &mut RowSink<'_>,
     ) -> io::Result<()> {
         let mut own = Some(self.state.hold()?);
-        let mut begin = |rows: &dyn crate::rows::Rows, position: Option<bytes::Bytes>| {
+        let mut begin = |rows: &dyn enfilade_meta::rows::Rows, position: Option<bytes::Bytes>| {
             own = None;
             let position = position.map(|bytes| decode::<Position>(&bytes)).transpose();
             let position = position.map_err(io::Error::other)?.unwrap_or_default();

@@ -4,18 +4,18 @@
 use std::collections::BTreeMap;
 use std::io;
 
+use enfilade_meta::env;
 use openraft::errors::Fatal;
 use openraft::vote::RaftLeaderId as _;
 
 use super::{Group, Groups};
-use crate::env;
 
 impl Group {
     /// The error that stopped the replica; `None` while it runs or after a requested shutdown.
     pub(crate) fn failure(&self) -> Option<String> {
         match self.with_metrics(|state| state.running_state.clone()) {
             Ok(()) | Err(Fatal::Stopped) => None,
-            Err(error) => Some(crate::server::read::report(&error)),
+            Err(error) => Some(enfilade_meta::read::report(&error)),
         }
     }
 

@@ -12,14 +12,14 @@
 use std::io;
 use std::path::PathBuf;
 
+use enfilade_meta::api::Result;
+use enfilade_meta::api::encoding::decode;
+use enfilade_meta::api::error::MetadataError;
 use enfilade_meta::bugs::Bug;
 use enfilade_placement::PartitionId;
 use openraft::entry::RaftEntry as _;
 
 use super::{Group, Groups};
-use crate::api::Result;
-use crate::api::encoding::decode;
-use crate::api::error::MetadataError;
 use crate::raft::types::Position;
 
 /// The last entry of a chain.

@@ -5,7 +5,15 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use enfilade_meta::api::command::{GroupTime, PartitionCommand, PartitionEnvelope};
+use enfilade_meta::api::encoding::encode;
+use enfilade_meta::api::key::RowPrefix;
+use enfilade_meta::api::root::Partition;
+use enfilade_meta::env::Env;
+use enfilade_meta::partition;
+use enfilade_meta::rows::{Rows, Txn};
 use enfilade_meta::testing::{eventually, pace, until};
+use enfilade_meta::wire::{Identity, Peers, dial_tcp};
 use enfilade_placement::{
     BucketId, ClusterId, EnclosureId, Epoch, Incarnation, IntentId, PartitionId, RequestId,
 };
@@ -16,19 +24,11 @@ use openraft::{BasicNode, EntryPayload};
 use tempfile::TempDir;
 
 use super::{Group, Groups, Parts};
-use crate::api::command::{GroupTime, PartitionCommand, PartitionEnvelope};
-use crate::api::encoding::encode;
-use crate::api::key::RowPrefix;
-use crate::api::root::Partition;
-use crate::env::Env;
-use crate::partition;
 use crate::raft::memory::MemoryStore;
 use crate::raft::messages::AppendResponse;
 use crate::raft::store::{LogStore, LogWrite, StateStore};
 use crate::raft::types::{Entry, LogId, Members, Position, TypeConfig, Vote};
-use crate::rows::{Rows, Txn};
 use crate::settings::RaftSettings;
-use crate::wire::{Identity, Peers, dial_tcp};
 
 const ROOT: PartitionId = PartitionId::ROOT;
 

@@ -6,13 +6,13 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use enfilade_meta::rows::{RowWrite, Table};
 use enfilade_placement::PartitionId;
 use parking_lot::Mutex;
 use rocksdb::LiveFile;
 
 use super::{LOG, family_names, log_key};
 use crate::raft::store::RowRange;
-use crate::rows::{RowWrite, Table};
 
 /// One in this many deleted rows leaves a hint: about half a mebibyte of inline data. A prime, so
 /// that partitions and tables that delete in turns are all sampled.

@@ -9,12 +9,12 @@ use std::ops::ControlFlow;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
+use enfilade_meta::rows::{Row, Rows, RowsError, Survey, Table, Visit};
 use rocksdb::{DB, ErrorKind, ReadOptions, Snapshot};
 
 use super::tombstones::TombstoneCompactor;
 use super::{Flow, RAFT, Rocks, family};
 use crate::raft::store::RowRange;
-use crate::rows::{Row, Rows, RowsError, Survey, Table, Visit};
 
 /// The most consecutive tombstones and dead rows that a probe skips.
 const PROBE_SKIPS_MAX: u64 = 128;

@@ -9,13 +9,13 @@ use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver, SyncSender};
 use std::{io, thread};
 
+use enfilade_meta::rows::Table;
 use rocksdb::compaction_filter::Decision;
 use rocksdb::{BottommostLevelCompaction, CompactOptions, DB, Options};
 
 use super::family;
 use super::rows::is_removed;
 use crate::metrics::metrics;
-use crate::rows::Table;
 
 /// Deleted rows in one scan that trigger a compaction.
 const MANY: usize = 1_000;

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use enfilade_meta::api::root::{Bucket, RootView};
+use enfilade_meta::client::in_process;
 use enfilade_placement::BucketId;
 
-use crate::api::root::{Bucket, RootView};
-use crate::client::in_process;
 use crate::server::MetadataService;
 
 /// Scans of the buckets per timeout, at most.

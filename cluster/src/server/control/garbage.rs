@@ -4,15 +4,15 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use enfilade_meta::api::command::PartitionCommand;
+use enfilade_meta::api::garbage::GarbageAck;
+use enfilade_meta::api::{MetadataClient as _, Result};
+use enfilade_meta::client::in_process;
+use enfilade_meta::env;
+use enfilade_meta::partition;
 use enfilade_placement::{PartitionId, VolumeId, VolumeState};
 use tokio::task::JoinHandle;
 
-use crate::api::command::PartitionCommand;
-use crate::api::garbage::GarbageAck;
-use crate::api::{MetadataClient as _, Result};
-use crate::client::in_process;
-use crate::env;
-use crate::partition;
 use crate::server::{MetadataService, read};
 
 /// Volumes per lookup, and garbage entries per acknowledgement command.

@@ -13,9 +13,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use enfilade_meta::api::class::ClassCatalog;
+use enfilade_meta::api::command::{GroupTime, PartitionCommand, PartitionEnvelope};
+use enfilade_meta::api::encoding::encode;
+use enfilade_meta::api::error::MetadataError;
+use enfilade_meta::api::root::{RootCommand, RootEnvelope, RootView};
+use enfilade_meta::api::space;
+use enfilade_meta::partition;
+use enfilade_meta::root::{self, DEADLINE_MS};
+use enfilade_meta::rows::Rows;
 use enfilade_placement::liveness::{Change, Observations, judge};
 use enfilade_placement::{EnclosureId, EnclosureState, PartitionId, RequestId};
-
 use futures::future::join_all;
 use tokio::sync::Mutex;
 use tokio::task::JoinHandle;
@@ -31,17 +39,8 @@ use super::replicas::rebalance::ReplicaBalancer;
 use super::reports::heartbeats::SilenceTracker;
 use super::splits::policy::SplitPolicy;
 use super::status::UsageGauges;
-use crate::api::class::ClassCatalog;
-use crate::api::command::{GroupTime, PartitionCommand, PartitionEnvelope};
-use crate::api::encoding::encode;
-use crate::api::error::MetadataError;
-use crate::api::root::{RootCommand, RootEnvelope, RootView};
-use crate::api::space;
 use crate::metrics::metrics;
-use crate::partition;
 use crate::raft::groups::Group;
-use crate::root::{self, DEADLINE_MS};
-use crate::rows::Rows;
 
 /// Maximum interval between the ticks of an idle group.
 const TICK_MAX: Duration = Duration::from_secs(60);

@@ -26,13 +26,13 @@ pub(crate) use self::survey::{PAGE, Pages};
 
 use super::planner::LatestHeartbeats;
 use super::volumes::Underfilled;
-use crate::api::class::ClassCatalog;
-use crate::api::moves::{Intent, MoveOrder, PlanNote, Reason, Stage};
-use crate::api::root::{RootCommand, RootView};
-use crate::env;
 use crate::metrics::metrics;
 use crate::server::reports::sizes::LiveSizes;
 use crate::settings::KeeperSettings;
+use enfilade_meta::api::class::ClassCatalog;
+use enfilade_meta::api::moves::{Intent, MoveOrder, PlanNote, Reason, Stage};
+use enfilade_meta::api::root::{RootCommand, RootView};
+use enfilade_meta::env;
 
 /// Multiplier of the planning interval while moves are in flight.
 const PAUSES_UNDER_WAY: u32 = 6;

@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use enfilade_meta::api::root::{AUTOMATIC_OPEN_VOLUMES, RootCommand, RootView};
 use enfilade_placement::choose::{Choice, Fill, complete, is_below_fill_limit};
 use enfilade_placement::coverage::Coverage;
 use enfilade_placement::seed::SplitMix64;
@@ -12,7 +13,6 @@ use enfilade_placement::{
 };
 
 use super::planner::{PlacementInput, VolumeContext};
-use crate::api::root::{AUTOMATIC_OPEN_VOLUMES, RootCommand, RootView};
 
 /// Time for which a suspended volume counts towards the number of open volumes. An enclosure is a
 /// member of many, and its restart must not add a substitute for each to the table.

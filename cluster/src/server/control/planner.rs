@@ -4,6 +4,10 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use enfilade_meta::api::class::ClassCatalog;
+use enfilade_meta::api::heartbeat::Heartbeat;
+use enfilade_meta::api::root::{RootCommand, RootView};
+use enfilade_meta::api::space::{self, Protection};
 use enfilade_placement::choose::{Fill, choose, is_below_fill_limit};
 use enfilade_placement::{
     Drive, DriveState, EnclosureId, EnclosureState, Topology, Volume, VolumeId, VolumeKind,
@@ -11,10 +15,6 @@ use enfilade_placement::{
 };
 
 use super::openings::{RESERVE, companion, of_kind, openings};
-use crate::api::class::ClassCatalog;
-use crate::api::heartbeat::Heartbeat;
-use crate::api::root::{RootCommand, RootView};
-use crate::api::space::{self, Protection};
 use crate::server::reports::heartbeats::VolumeSizes;
 
 /// The latest heartbeat of each enclosure, with its arrival time.

@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
+use enfilade_meta::api::class::ClassCatalog;
+use enfilade_meta::api::root::{RootCommand, RootView};
 use enfilade_placement::coverage::Coverage;
 use enfilade_placement::{
     DriveId, EnclosureId, EnclosureState, Epoch, Volume, VolumeId, VolumeKind, VolumeState,
@@ -10,8 +12,6 @@ use enfilade_placement::{
 
 use super::openings::{RESERVE, is_automatic, of_kind, replacements, sealing, target};
 use super::planner::{LatestHeartbeats, VolumeContext, fill, fit, plan, shortfall};
-use crate::api::class::ClassCatalog;
-use crate::api::root::{RootCommand, RootView};
 use crate::metrics::metrics;
 use crate::server::reports::attachments::AttachmentTimes;
 use crate::settings::KeeperSettings;

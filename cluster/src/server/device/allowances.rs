@@ -6,11 +6,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use enfilade_meta::api::Result;
+use enfilade_meta::api::device::{DeviceStatus, FillLevel};
+use enfilade_meta::api::error::MetadataError;
 use enfilade_placement::EnclosureId;
-
-use crate::api::Result;
-use crate::api::device::{DeviceStatus, FillLevel};
-use crate::api::error::MetadataError;
 
 /// Commands wait this long for reclamation on a device that has no space left.
 const PATIENCE: Duration = Duration::from_secs(5);

@@ -5,20 +5,20 @@
 
 use std::sync::atomic::Ordering;
 
+use enfilade_meta::api::command::{KeyOp, PartitionCommand, Position, Versioning};
+use enfilade_meta::api::document::{DocumentEdit, Scope};
+use enfilade_meta::api::encoding::encoded_len;
+use enfilade_meta::api::error::MetadataError;
+use enfilade_meta::api::extension::Amendment;
+use enfilade_meta::api::key::ObjectKey;
+use enfilade_meta::api::roles::holders;
+use enfilade_meta::api::root::{RootCommand, RootView};
+use enfilade_meta::api::{MetadataClient, Result};
+use enfilade_meta::client::in_process;
+use enfilade_meta::partition;
 use enfilade_placement::{BucketId, EnclosureId, PartitionId};
 
 use super::allowances::Effect;
-use crate::api::command::{KeyOp, PartitionCommand, Position, Versioning};
-use crate::api::document::{DocumentEdit, Scope};
-use crate::api::encoding::encoded_len;
-use crate::api::error::MetadataError;
-use crate::api::extension::Amendment;
-use crate::api::key::ObjectKey;
-use crate::api::roles::holders;
-use crate::api::root::{RootCommand, RootView};
-use crate::api::{MetadataClient, Result};
-use crate::client::in_process;
-use crate::partition;
 use crate::raft::groups::Group;
 use crate::server::{MetadataService, read};
 
@@ -187,7 +187,7 @@ mod tests {
     use enfilade_placement::Stamp;
 
     use super::*;
-    use crate::api::command::Conditions;
+    use enfilade_meta::api::command::Conditions;
 
     #[test]
     fn a_delete_that_writes_a_marker_frees_nothing() {

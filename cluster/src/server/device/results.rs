@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use enfilade_meta::api::Result;
+use enfilade_meta::api::command::PartitionCommand;
+use enfilade_meta::partition;
 use enfilade_placement::PartitionId;
 
-use crate::api::Result;
-use crate::api::command::PartitionCommand;
-use crate::partition;
 use crate::raft::groups::Group;
 use crate::server::{MetadataService, read};
 

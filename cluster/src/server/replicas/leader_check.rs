@@ -7,13 +7,13 @@
 
 use std::sync::Arc;
 
+use enfilade_meta::api::query::GroupStatus;
+use enfilade_meta::call::{Answer, Call};
+use enfilade_meta::client::call_replica;
 use enfilade_placement::{EnclosureId, PartitionId};
 use futures::future::join_all;
 use tonic::Status;
 
-use crate::api::query::GroupStatus;
-use crate::call::{Answer, Call};
-use crate::client::call_replica;
 use crate::raft::groups::Group;
 use crate::raft::types::Vote;
 use crate::server::MetadataService;

@@ -9,11 +9,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use enfilade_meta::api::moves::Subject;
+use enfilade_meta::api::root::RootView;
 use enfilade_placement::{EnclosureId, EnclosureState, PartitionId};
 use openraft::Instant as _;
 
-use crate::api::moves::Subject;
-use crate::api::root::RootView;
 use crate::raft::groups::Group;
 use crate::server::MetadataService;
 
@@ -144,8 +144,8 @@ mod tests {
     use proptest::prelude::{ProptestConfig, prop_assert, proptest};
 
     use super::*;
-    use crate::api::key::RowPrefix;
-    use crate::api::root::Partition;
+    use enfilade_meta::api::key::RowPrefix;
+    use enfilade_meta::api::root::Partition;
 
     fn view(enclosures: u32, groups: &[Vec<u32>]) -> RootView {
         let mut view = RootView::default();

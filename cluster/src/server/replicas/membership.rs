@@ -14,17 +14,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use enfilade_meta::api::command::PartitionCommand;
+use enfilade_meta::api::error::MetadataError;
+use enfilade_meta::api::root::{RootCommand, RootView};
+use enfilade_meta::api::{MetadataClient, Result};
 use enfilade_meta::bugs::Bug;
+use enfilade_meta::call::{Answer, Call};
+use enfilade_meta::client::{call_replica, in_process};
+use enfilade_meta::partition;
 use enfilade_placement::{EnclosureId, IntentId, PartitionId, RequestId};
 use openraft::{BasicNode, ChangeMembers, Instant as _};
 
-use crate::api::command::PartitionCommand;
-use crate::api::error::MetadataError;
-use crate::api::root::{RootCommand, RootView};
-use crate::api::{MetadataClient, Result};
-use crate::call::{Answer, Call};
-use crate::client::{call_replica, in_process};
-use crate::partition;
 use crate::raft::groups::{FIRST_PARTITION, Group};
 use crate::server::{MetadataService, read};
 

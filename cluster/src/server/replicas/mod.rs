@@ -10,16 +10,16 @@ pub(super) mod rebuild;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use enfilade_meta::api::MetadataClient;
+use enfilade_meta::api::moves::Subject;
+use enfilade_meta::api::replicas::ReplicaChange;
+use enfilade_meta::api::root::{RootCommand, RootView};
+use enfilade_meta::client::in_process;
 use enfilade_placement::replicas::even::{Group, next_shift};
 use enfilade_placement::replicas::{Constraints, improve};
 use enfilade_placement::{EnclosureId, EnclosureState, PartitionId, RequestId};
 
 use super::MetadataService;
-use crate::api::MetadataClient;
-use crate::api::moves::Subject;
-use crate::api::replicas::ReplicaChange;
-use crate::api::root::{RootCommand, RootView};
-use crate::client::in_process;
 use crate::metrics::metrics;
 
 /// Returns the replica changes that bring every group to its desired placement. `m` is the most
@@ -240,8 +240,8 @@ mod tests {
     use enfilade_placement::{Chain, ChainId, Enclosure, Epoch, IntentId, Profile, Topology};
 
     use super::*;
-    use crate::api::key::RowPrefix;
-    use crate::api::root::Partition;
+    use enfilade_meta::api::key::RowPrefix;
+    use enfilade_meta::api::root::Partition;
 
     /// The parity fragments of the only class.
     const M: usize = 1;

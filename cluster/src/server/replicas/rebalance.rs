@@ -5,14 +5,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use enfilade_meta::api::MetadataClient as _;
+use enfilade_meta::api::root::RootView;
+use enfilade_meta::client::in_process;
 use enfilade_placement::{EnclosureId, EnclosureState, PartitionId};
 use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 
 use super::{even, is_calm};
-use crate::api::MetadataClient as _;
-use crate::api::root::RootView;
-use crate::client::in_process;
 use crate::server::MetadataService;
 
 /// Weight of an idle replica. This and the next two constants are estimates; they only need to make

@@ -4,15 +4,15 @@ use std::io;
 use std::path::Path;
 use std::time::Duration;
 
+use enfilade_meta::api::watch::WatchQuery;
+use enfilade_meta::call::{Answer, Call};
+use enfilade_meta::client::call_replica;
+use enfilade_meta::env::Env;
+use enfilade_meta::wire::Peers;
 use enfilade_placement::EnclosureId;
 use futures::future::join_all;
 
-use crate::api::watch::WatchQuery;
-use crate::call::{Answer, Call};
-use crate::client::call_replica;
-use crate::env::Env;
 use crate::raft::integrity;
-use crate::wire::Peers;
 
 /// How long a starting process waits for the other replicas to elect a leader.
 const QUORUM_WAIT: Duration = Duration::from_secs(60);

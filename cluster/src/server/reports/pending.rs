@@ -8,13 +8,13 @@ pub(crate) use enfilade_meta::reports::pending::PendingTable;
 use enfilade_meta::reports::pending::{due_volumes, queues_hash};
 use enfilade_placement::PartitionId;
 
-use crate::api::Result;
-use crate::api::pending::{PendingAnswer, PendingCall, PendingReport};
-use crate::client::in_process;
-use crate::env;
 use crate::raft::groups::Group;
-use crate::rows::Rows;
 use crate::server::{MetadataService, read};
+use enfilade_meta::api::Result;
+use enfilade_meta::api::pending::{PendingAnswer, PendingCall, PendingReport};
+use enfilade_meta::client::in_process;
+use enfilade_meta::env;
+use enfilade_meta::rows::Rows;
 
 /// Unchanged reports that a leader sends per silence timeout. It looks for garbage as often.
 const REPEATS: u32 = 5;

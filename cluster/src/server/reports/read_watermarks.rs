@@ -6,14 +6,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use enfilade_meta::api::Result;
+use enfilade_meta::api::heartbeat::GatewayHeartbeat;
+use enfilade_meta::api::level::Level;
+use enfilade_meta::api::reads::{DataId, ReadReport, Retention};
+use enfilade_meta::api::roles::Role;
 use enfilade_placement::GatewayId;
 use parking_lot::{Mutex, MutexGuard};
 
-use crate::api::Result;
-use crate::api::heartbeat::GatewayHeartbeat;
-use crate::api::level::Level;
-use crate::api::reads::{DataId, ReadReport, Retention};
-use crate::api::roles::Role;
 use crate::server::MetadataService;
 
 /// A gateway with running reads reports every few seconds. After this much silence it is presumed
@@ -268,7 +268,6 @@ impl MetadataService {
     }
 
     /// How far back a restore is known to find the data of deleted versions on the drives.
-    #[doc(hidden)]
     pub fn deleted_data_kept(&self) -> Duration {
         let normal = self.0.settings.keeper.garbage_grace;
         self.0.reads.deleted.covered(normal, self.0.env.clock.now())

@@ -4,17 +4,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use enfilade_meta::api::MetadataClient as _;
+use enfilade_meta::api::Result;
+use enfilade_meta::api::device::{DeviceStatus, FillLevel};
+use enfilade_meta::api::error::MetadataError;
+use enfilade_meta::api::level::Level;
+use enfilade_meta::api::roles::{MetaHeartbeat, Role, RoleReport, behind, holders};
+use enfilade_meta::api::root::{RootCommand, RootRefusal, RootView};
+use enfilade_meta::client::in_process;
 use enfilade_placement::EnclosureId;
 use parking_lot::{Mutex, MutexGuard};
 
-use crate::api::MetadataClient as _;
-use crate::api::Result;
-use crate::api::device::{DeviceStatus, FillLevel};
-use crate::api::error::MetadataError;
-use crate::api::level::Level;
-use crate::api::roles::{MetaHeartbeat, Role, RoleReport, behind, holders};
-use crate::api::root::{RootCommand, RootRefusal, RootView};
-use crate::client::in_process;
 use crate::server::MetadataService;
 
 /// Heartbeats that a metadata service sends per silence timeout.

@@ -9,20 +9,20 @@ pub(super) mod policy;
 use std::sync::Arc;
 use std::time::Duration;
 
+use enfilade_meta::api::MetadataClient as _;
+use enfilade_meta::api::Result;
+use enfilade_meta::api::command::{KeyReply, PartitionCommand};
+use enfilade_meta::api::error::MetadataError;
+use enfilade_meta::api::key::RowPrefix;
+use enfilade_meta::api::root::RootCommand;
+use enfilade_meta::api::split::Split;
+use enfilade_meta::client::in_process;
+use enfilade_meta::env;
+use enfilade_meta::partition;
 use enfilade_placement::{PartitionId, RequestId};
 
 use super::{MetadataService, read};
-use crate::api::MetadataClient as _;
-use crate::api::Result;
-use crate::api::command::{KeyReply, PartitionCommand};
-use crate::api::error::MetadataError;
-use crate::api::key::RowPrefix;
-use crate::api::root::RootCommand;
-use crate::api::split::Split;
-use crate::client::in_process;
-use crate::env;
 use crate::metrics::metrics;
-use crate::partition;
 use crate::raft::groups::Group;
 use crate::raft::split_point::middle;
 

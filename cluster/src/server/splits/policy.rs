@@ -4,16 +4,16 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
+use enfilade_meta::api::MetadataClient as _;
+use enfilade_meta::api::Result;
+use enfilade_meta::api::command::{PartitionCommand, PartitionEnvelope};
+use enfilade_meta::api::error::MetadataError;
+use enfilade_meta::api::key::{ObjectKey, RowPrefix};
+use enfilade_meta::api::root::{Partition, RootCommand, RootView};
+use enfilade_meta::client::in_process;
 use enfilade_placement::{PartitionId, RequestId};
 use parking_lot::Mutex;
 
-use crate::api::MetadataClient as _;
-use crate::api::Result;
-use crate::api::command::{PartitionCommand, PartitionEnvelope};
-use crate::api::error::MetadataError;
-use crate::api::key::{ObjectKey, RowPrefix};
-use crate::api::root::{Partition, RootCommand, RootView};
-use crate::client::in_process;
 use crate::raft::groups::Group;
 use crate::raft::split_point;
 use crate::server::MetadataService;
@@ -221,7 +221,7 @@ mod tests {
     use enfilade_placement::{BucketId, EnclosureId, Epoch, IntentId};
 
     use super::*;
-    use crate::api::command::{GroupTime, KeyOp};
+    use enfilade_meta::api::command::{GroupTime, KeyOp};
 
     fn partition(id: u32) -> Partition {
         Partition {
@@ -265,7 +265,7 @@ mod tests {
         assert_eq!(large, Some(SplitReason::Load));
         assert_eq!(ask(&view(200), BUSY_BYTES_MIN, &[calm; 4]), None);
         let mut other = view(2);
-        let split = crate::api::split::Split {
+        let split = enfilade_meta::api::split::Split {
             id: IntentId::new(1),
             partition: PartitionId::new(2),
             child: PartitionId::new(3),

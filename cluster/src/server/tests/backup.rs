@@ -4,6 +4,13 @@ use std::path::Path;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use enfilade_meta::api::command::KeyReply;
+use enfilade_meta::api::error::MetadataError;
+use enfilade_meta::api::restore::{ExportPart, ExportQuery};
+use enfilade_meta::api::root::{RootCommand, RootRefusal};
+use enfilade_meta::api::{MetadataClient, Result};
+use enfilade_meta::client::Remote;
+use enfilade_meta::env::Env;
 use enfilade_meta::testing::{check, until};
 use enfilade_placement::{BucketId, PartitionId, RequestId};
 use tempfile::TempDir;
@@ -11,15 +18,8 @@ use tempfile::TempDir;
 use super::harness::{Cluster, bucket, delete, get, put};
 use super::replicas::{tune, view};
 use super::splits::split;
-use crate::api::command::KeyReply;
-use crate::api::error::MetadataError;
-use crate::api::restore::{ExportPart, ExportQuery};
-use crate::api::root::{RootCommand, RootRefusal};
-use crate::api::{MetadataClient, Result};
-use crate::backup::{Restored, Source, Target, restore, write};
-use crate::client::Remote;
-use crate::env::Env;
-use crate::server::read::report;
+use crate::backup::{RestoreSummary, Source, Target, restore, write};
+use enfilade_meta::read::report;
 
 #[async_trait]
 impl Source for Remote {
@@ -55,7 +55,7 @@ async fn create(client: &Remote, name: &str) -> std::result::Result<(), RootRefu
 }
 
 /// Restores, once tasks of the replicas that were killed have let go of the folder.
-async fn restored(backup: &Path, target: &Target) -> Restored {
+async fn restored(backup: &Path, target: &Target) -> RestoreSummary {
     until("the folder is free", async || {
         match restore(backup, target) {
             Err(error) if !report(&error).contains("is in use") => panic!("{}", report(&error)),
@@ -99,7 +99,7 @@ async fn a_restored_cluster_is_as_its_backup_and_is_only_read_until_that_is_ende
     assert_eq!(create(&client, "new").await, Err(RootRefusal::Recovering));
     // Whoever lives in the time before is not heard.
     let stranger = old
-        .object(&crate::api::key::ObjectKey::new(bucket, "0"), None)
+        .object(&enfilade_meta::api::key::ObjectKey::new(bucket, "0"), None)
         .await;
     assert!(
         matches!(stranger, Err(MetadataError::Forbidden(_))),

@@ -5,7 +5,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use enfilade_meta::api::MetadataClient as _;
 use enfilade_meta::backup::changes::{Chain, Kind};
+use enfilade_meta::env::Env;
 use enfilade_meta::testing::{check, until};
 use enfilade_placement::{BucketId, DriveId, EnclosureId, PartitionId};
 use tempfile::TempDir;
@@ -14,13 +16,11 @@ use super::backup::{bytes, key, write_all};
 use super::harness::{Cluster, bucket, get, put};
 use super::replicas::view;
 use super::splits::split;
-use crate::api::MetadataClient as _;
 use crate::backup::verdict::{self, Completeness, Evidence, Report, Verdict};
 use crate::backup::{
     BackupError, BasePolicy, Basis, ChainDrive, Places, Recorder, Round, Survey, lacking, load,
     submit, write,
 };
-use crate::env::Env;
 
 mod set_back;
 

@@ -3,21 +3,23 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use enfilade_meta::api::MetadataClient as _;
 use enfilade_meta::api::clocks::{TrustedTime, jump_key, trusted_key};
+use enfilade_meta::api::command::{
+    Conditions, KeyOp, NewObject, Outcome, Position, Refusal, WriteRequest,
+};
+use enfilade_meta::api::document::{DocumentEdit, DocumentQuery};
+use enfilade_meta::api::encoding::decode;
+use enfilade_meta::api::extension::Amendment;
+use enfilade_meta::api::key::ObjectKey;
+use enfilade_meta::api::level::Level;
+use enfilade_meta::api::record::{Attributes, Blob, Lock, Place};
+use enfilade_meta::api::root::RootCommand;
+use enfilade_meta::env::Env;
 use enfilade_meta::testing::until;
 use enfilade_placement::{BlobId, BucketId, PartitionId, Profile, RequestId};
 
 use super::harness::{Cluster, FIRST};
-use crate::api::MetadataClient as _;
-use crate::api::command::{Conditions, KeyOp, NewObject, Outcome, Position, Refusal, WriteRequest};
-use crate::api::document::{DocumentEdit, DocumentQuery};
-use crate::api::encoding::decode;
-use crate::api::extension::Amendment;
-use crate::api::key::ObjectKey;
-use crate::api::level::Level;
-use crate::api::record::{Attributes, Blob, Lock, Place};
-use crate::api::root::RootCommand;
-use crate::env::Env;
 
 const DAY_MS: u64 = 86_400_000;
 const BUCKET: BucketId = BucketId::new(1);

@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use enfilade_meta::api::key::ObjectKey;
+use enfilade_meta::call::{Answer, Call};
 use enfilade_meta::testing::until;
 use enfilade_placement::{BucketId, EnclosureId};
 use tokio::time::Instant;
 
 use super::harness::{Cluster, FIRST, bucket, put};
-use crate::api::key::ObjectKey;
-use crate::call::{Answer, Call};
 use crate::server::MetadataService;
 
 /// Nobody answers there.

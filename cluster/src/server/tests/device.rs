@@ -5,15 +5,15 @@ mod file_system;
 use std::time::Duration;
 
 use bytes::Bytes;
+use enfilade_meta::api::MetadataClient as _;
+use enfilade_meta::api::device::FillLevel;
+use enfilade_meta::api::error::MetadataError;
+use enfilade_meta::env::Env;
 use enfilade_meta::testing::{check, until};
 use enfilade_placement::{BucketId, EnclosureState};
 use futures::StreamExt as _;
 
 use super::harness::{Cluster, FIRST, bucket, delete, get, put};
-use crate::api::MetadataClient as _;
-use crate::api::device::Room;
-use crate::api::error::MetadataError;
-use crate::env::Env;
 use crate::server::MetadataService;
 use crate::settings::Settings;
 
@@ -84,7 +84,7 @@ async fn puts_are_refused_when_the_device_is_full_and_deletes_make_room() {
     }
     until("there is room again", async || {
         let device = cluster.service(1).0.device.get();
-        device.room < Room::Full
+        device.room < FillLevel::Full
     })
     .await;
     put(&*client, bucket, "new", 1 << 64, object(1))

@@ -4,13 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use enfilade_meta::api::MetadataClient;
+use enfilade_meta::api::command::KeyReply;
+use enfilade_meta::api::error::MetadataError;
 use enfilade_meta::testing::{eventually, until};
 use enfilade_placement::PartitionId;
 
 use super::harness::{Cluster, FIRST, bucket, get, put};
-use crate::api::MetadataClient;
-use crate::api::command::KeyReply;
-use crate::api::error::MetadataError;
 use crate::server::MetadataService;
 use crate::server::admission::Permit;
 
@@ -134,7 +134,7 @@ async fn without_a_majority_writes_have_no_certain_outcome_and_reads_fail() {
         )
     };
     assert!(uncertain(&error), "{error:?}");
-    let at = crate::api::key::ObjectKey::new(bucket, "key");
+    let at = enfilade_meta::api::key::ObjectKey::new(bucket, "key");
     let error = hurried.object(&at, None).await.unwrap_err();
     assert!(matches!(error, MetadataError::Unavailable(_)), "{error:?}");
     cluster.stop().await;

@@ -8,7 +8,16 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use enfilade_meta::api::command::{Conditions, KeyOp, NewObject, Outcome, WriteRequest};
+use enfilade_meta::api::key::ObjectKey;
+use enfilade_meta::api::level::Level;
+use enfilade_meta::api::record::{Attributes, Blob, Place};
+use enfilade_meta::api::root::{Addresses, BootstrapParams, RootCommand, RootReply};
+use enfilade_meta::api::{MetadataClient, Result};
+use enfilade_meta::client::{ClientSettings, Remote, remote};
+use enfilade_meta::env::Env;
 use enfilade_meta::testing::{Skew, eventually, pace, until};
+use enfilade_meta::wire::{Identity, Peers, dial_tcp};
 use enfilade_placement::{
     BlobId, BucketId, ChainId, ClusterId, EnclosureId, Incarnation, PartitionId, Profile, RequestId,
 };
@@ -17,18 +26,9 @@ use tempfile::TempDir;
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 
-use crate::api::command::{Conditions, KeyOp, NewObject, Outcome, WriteRequest};
-use crate::api::key::ObjectKey;
-use crate::api::level::Level;
-use crate::api::record::{Attributes, Blob, Place};
-use crate::api::root::{Addresses, Birth, RootCommand, RootReply};
-use crate::api::{MetadataClient, Result};
 use crate::backup::Target;
-use crate::client::{ClientSettings, Remote, remote};
-use crate::env::Env;
 use crate::server::{MetadataService, Replica, StartError, read};
 use crate::settings::Settings;
-use crate::wire::{Identity, Peers, dial_tcp};
 
 pub(super) const FIRST: PartitionId = PartitionId::new(1);
 
@@ -145,7 +145,7 @@ impl Cluster {
 
     /// Has a replica create the cluster.
     pub(super) async fn bear(&self, id: u32, profile: Profile) -> Result<()> {
-        let birth = Birth {
+        let birth = BootstrapParams {
             cluster: self.identity.cluster,
             profile,
             volume_target: 1 << 30,

@@ -3,19 +3,19 @@
 
 use std::time::Duration;
 
+use enfilade_meta::api::command::GroupTime;
+use enfilade_meta::api::document::{DocumentEdit, DocumentKey};
+use enfilade_meta::api::error::MetadataError;
+use enfilade_meta::api::level::Level;
+use enfilade_meta::api::root::{RootCommand, RootEnvelope};
+use enfilade_meta::api::watch::{LeaseHolder, VIEW_LEASE};
+use enfilade_meta::api::{MetadataClient, Result};
+use enfilade_meta::call::{Answer, Call};
+use enfilade_meta::wire::{Lane, open};
 use enfilade_placement::{EnclosureId, GatewayId, PartitionId, Profile, RequestId};
 use tokio::time::{Instant, sleep};
 
 use super::harness::Cluster;
-use crate::api::command::GroupTime;
-use crate::api::document::{DocumentEdit, DocumentKey};
-use crate::api::error::MetadataError;
-use crate::api::level::Level;
-use crate::api::root::{RootCommand, RootEnvelope};
-use crate::api::watch::{LeaseHolder, VIEW_LEASE};
-use crate::api::{MetadataClient, Result};
-use crate::call::{Answer, Call};
-use crate::wire::{Lane, open};
 
 fn edit() -> RootCommand {
     let key = DocumentKey::cluster("policy", "readers");

@@ -2,17 +2,17 @@
 
 use std::time::Duration;
 
+use enfilade_meta::api::document::{DocumentEdit, DocumentKey};
+use enfilade_meta::api::error::MetadataError;
+use enfilade_meta::api::level::{Level, LevelError};
+use enfilade_meta::api::root::{RootCommand, RootOutcome, RootRefusal, RootReply};
+use enfilade_meta::api::{MetadataClient, Result};
+use enfilade_meta::client::Remote;
+use enfilade_meta::env::Env;
 use enfilade_meta::testing::until;
 use enfilade_placement::{EnclosureId, PartitionId, Profile, RequestId};
 
 use super::harness::Cluster;
-use crate::api::document::{DocumentEdit, DocumentKey};
-use crate::api::error::MetadataError;
-use crate::api::level::{Level, LevelError};
-use crate::api::root::{RootCommand, RootOutcome, RootRefusal, RootReply};
-use crate::api::{MetadataClient, Result};
-use crate::client::Remote;
-use crate::env::Env;
 use crate::server::{MetadataService, StartError};
 use crate::settings::Settings;
 

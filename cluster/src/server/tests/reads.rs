@@ -4,18 +4,18 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
+use enfilade_meta::api::MetadataClient;
+use enfilade_meta::api::command::{Conditions, KeyOp, NewObject, WriteRequest};
+use enfilade_meta::api::garbage::GarbageQuery;
+use enfilade_meta::api::heartbeat::GatewayHeartbeat;
+use enfilade_meta::api::level::Level;
+use enfilade_meta::api::reads::{DataId, ReadReport};
+use enfilade_meta::api::record::{Attributes, Blob, Extent, Layout, Place};
+use enfilade_meta::client::Remote;
 use enfilade_meta::testing::{check, until};
 use enfilade_placement::{BlobId, ClusterId, GatewayId, Incarnation, Profile, RequestId, VolumeId};
 
 use super::harness::{Cluster, FIRST, bucket, delete};
-use crate::api::MetadataClient;
-use crate::api::command::{Conditions, KeyOp, NewObject, WriteRequest};
-use crate::api::garbage::GarbageQuery;
-use crate::api::heartbeat::GatewayHeartbeat;
-use crate::api::level::Level;
-use crate::api::reads::{DataId, ReadReport};
-use crate::api::record::{Attributes, Blob, Extent, Layout, Place};
-use crate::client::Remote;
 
 const VOLUME: VolumeId = VolumeId::new(1);
 const HOUR: Duration = Duration::from_secs(3600);

@@ -3,19 +3,19 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use enfilade_meta::api::error::MetadataError;
+use enfilade_meta::call::Call;
+use enfilade_meta::client::call_replica;
 use enfilade_meta::testing::until;
+use enfilade_meta::wire::{Envelope, Identity, Lane, Peers, dial_tcp};
 use enfilade_placement::{EnclosureId, PartitionId};
 use tonic::Code;
 
 use super::harness::{Cluster, FIRST, bucket, get, put};
 use super::replicas::{GROUPS, started};
-use crate::api::error::MetadataError;
-use crate::call::Call;
-use crate::client::call_replica;
 use crate::raft::messages::VoteMessage;
 use crate::raft::types::Vote;
-use crate::server::read::report;
-use crate::wire::{Envelope, Identity, Lane, Peers, dial_tcp};
+use enfilade_meta::read::report;
 
 /// Nobody answers there.
 const NOWHERE: &str = "127.0.0.1:1";

@@ -6,16 +6,16 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use enfilade_meta::api::MetadataClient;
+use enfilade_meta::api::command::{GroupTime, KeyReply, PartitionCommand, PartitionEnvelope};
+use enfilade_meta::api::moves::Subject;
+use enfilade_meta::api::root::{RootCommand, RootView};
+use enfilade_meta::client::Remote;
 use enfilade_meta::testing::{check, eventually, until};
 use enfilade_placement::{BucketId, EnclosureId, EnclosureState, PartitionId, Profile};
 use tokio::task::JoinHandle;
 
 use super::harness::{Cluster, FIRST, bucket, get, put};
-use crate::api::MetadataClient;
-use crate::api::command::{GroupTime, KeyReply, PartitionCommand, PartitionEnvelope};
-use crate::api::moves::Subject;
-use crate::api::root::{RootCommand, RootView};
-use crate::client::Remote;
 use crate::settings::Settings;
 
 pub(super) const GROUPS: [PartitionId; 2] = [PartitionId::ROOT, FIRST];
@@ -360,7 +360,7 @@ async fn no_leader_acts_on_a_change_that_is_older_than_one_acted_on() {
         command: PartitionCommand::Replicas { change },
     };
     let group = cluster.service(1).groups().get(FIRST).unwrap();
-    let bytes = Bytes::from(crate::api::encoding::encode(&later));
+    let bytes = Bytes::from(enfilade_meta::api::encoding::encode(&later));
     group.propose(bytes).await.unwrap();
     cluster.add(2).await;
     cluster.add(3).await;

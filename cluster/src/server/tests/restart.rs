@@ -3,15 +3,15 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use enfilade_meta::api::MetadataClient;
+use enfilade_meta::api::root::{Addresses, RootCommand, RootReply};
+use enfilade_meta::call::{Answer, Call};
+use enfilade_meta::client::in_process;
+use enfilade_meta::partition;
 use enfilade_meta::testing::{eventually, until};
 use enfilade_placement::{ChainId, EnclosureState, RequestId};
 
 use super::harness::{Cluster, FIRST, bucket, get, put};
-use crate::api::MetadataClient;
-use crate::api::root::{Addresses, RootCommand, RootReply};
-use crate::call::{Answer, Call};
-use crate::client::in_process;
-use crate::partition;
 
 #[tokio::test(start_paused = true)]
 async fn a_lone_replica_resumes_at_once_with_all_that_it_had() {
@@ -93,7 +93,7 @@ async fn a_silent_enclosure_is_found_down_and_up_again_when_it_is_heard() {
             .await
             .unwrap();
     }
-    let beat = crate::api::heartbeat::Heartbeat {
+    let beat = enfilade_meta::api::heartbeat::Heartbeat {
         cluster: view.cluster,
         incarnation: view.incarnation,
         enclosure: id,

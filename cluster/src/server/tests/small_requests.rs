@@ -1,15 +1,15 @@
 //! Batched requests, and reads under a lease.
 
 use bytes::Bytes;
+use enfilade_meta::api::MetadataClient;
+use enfilade_meta::api::key::ObjectKey;
+use enfilade_meta::call::Call;
 use enfilade_meta::testing::eventually;
+use enfilade_meta::wire::Lane;
 use enfilade_placement::EnclosureId;
 use futures::future::join_all;
 
 use super::harness::{Cluster, FIRST, bucket, get, put};
-use crate::api::MetadataClient;
-use crate::api::key::ObjectKey;
-use crate::call::Call;
-use crate::wire::Lane;
 
 #[tokio::test(start_paused = true)]
 async fn concurrent_requests_get_their_own_answers() {

@@ -4,19 +4,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use enfilade_meta::api::MetadataClient;
+use enfilade_meta::api::command::{KeyReply, PartitionCommand};
+use enfilade_meta::api::key::RowPrefix;
+use enfilade_meta::api::query::{ListEntry, ListQuery};
+use enfilade_meta::api::root::{RootCommand, RootRefusal, RootReply};
+use enfilade_meta::api::split::Split;
+use enfilade_meta::client::Remote;
+use enfilade_meta::env::Env;
 use enfilade_meta::testing::until;
 use enfilade_placement::{BucketId, IntentId, PartitionId, RequestId};
 
 use super::harness::{Cluster, FIRST, bucket, delete, get, put};
 use super::replicas::{Writer, started, view};
-use crate::api::MetadataClient;
-use crate::api::command::{KeyReply, PartitionCommand};
-use crate::api::key::RowPrefix;
-use crate::api::query::{ListEntry, ListQuery};
-use crate::api::root::{RootCommand, RootRefusal, RootReply};
-use crate::api::split::Split;
-use crate::client::Remote;
-use crate::env::Env;
 
 fn at(bucket: BucketId, key: &str) -> RowPrefix {
     RowPrefix::of_keys_from(bucket, key)
@@ -241,12 +241,12 @@ async fn a_bucket_is_deleted_across_splits_only_when_all_of_it_is_empty() {
     until_split(&cluster, &client, &ordered).await;
     assert_eq!(delete(2 << 70).await, Err(RootRefusal::BucketNotEmpty));
     let revision = view(&client).await.buckets["bucket"].revision;
-    let remove = crate::api::command::WriteRequest {
+    let remove = enfilade_meta::api::command::WriteRequest {
         request: RequestId::new(3 << 70),
         bucket,
         revision,
         key: "z".to_owned(),
-        op: crate::api::command::KeyOp::Delete {
+        op: enfilade_meta::api::command::KeyOp::Delete {
             version: None,
             conditions: Default::default(),
             modified_ms: 1,

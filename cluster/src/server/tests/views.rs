@@ -3,13 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use enfilade_meta::api::MetadataClient;
+use enfilade_meta::api::root::RootView;
+use enfilade_meta::root;
 use enfilade_placement::PartitionId;
 
 use super::harness::{Cluster, bucket};
-use crate::api::MetadataClient;
-use crate::api::root::RootView;
-use crate::root;
-use crate::server::read;
+use enfilade_meta::read;
 
 #[tokio::test(start_paused = true)]
 async fn a_replica_updates_its_view_without_rebuilding_or_cloning_it() {

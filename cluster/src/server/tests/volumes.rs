@@ -3,6 +3,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use enfilade_meta::api::MetadataClient;
+use enfilade_meta::api::class::{Class, Pool};
+use enfilade_meta::api::command::{Conditions, GroupTime, KeyOp, NewObject, WriteRequest};
+use enfilade_meta::api::garbage::GarbageQuery;
+use enfilade_meta::api::heartbeat::{DriveHeartbeat, Heartbeat};
+use enfilade_meta::api::record::{Attributes, Blob, Extent, Layout, Place};
+use enfilade_meta::api::root::{Addresses, RootCommand, RootEnvelope, RootReply, RootView};
+use enfilade_meta::client::{InProcess, in_process};
+use enfilade_meta::root::DEADLINE_MS;
 use enfilade_meta::testing::{check, eventually, until};
 use enfilade_placement::{
     BlobId, ChainId, DriveId, DriveState, EnclosureId, EnclosureState, Generation, PoolId, Profile,
@@ -10,15 +19,6 @@ use enfilade_placement::{
 };
 
 use super::harness::{Cluster, FIRST, bucket, delete};
-use crate::api::MetadataClient;
-use crate::api::class::{Class, Pool};
-use crate::api::command::{Conditions, GroupTime, KeyOp, NewObject, WriteRequest};
-use crate::api::garbage::GarbageQuery;
-use crate::api::heartbeat::{DriveBeat, Heartbeat};
-use crate::api::record::{Attributes, Blob, Extent, Layout, Place};
-use crate::api::root::{Addresses, RootCommand, RootEnvelope, RootReply, RootView};
-use crate::client::{InProcess, in_process};
-use crate::root::DEADLINE_MS;
 
 const CAPACITY: u64 = 1 << 40;
 
@@ -51,7 +51,7 @@ async fn enter(client: &InProcess, enclosures: u32) {
 }
 
 async fn beat(client: &InProcess, view: &RootView, enclosure: u32, state: DriveState) {
-    let drives = vec![DriveBeat::new(drive(enclosure), state, CAPACITY, 0)];
+    let drives = vec![DriveHeartbeat::new(drive(enclosure), state, CAPACITY, 0)];
     let beat = Heartbeat {
         cluster: view.cluster,
         incarnation: view.incarnation,

@@ -4,6 +4,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use enfilade_meta::api::MetadataClient as _;
+use enfilade_meta::api::error::MetadataError;
+use enfilade_meta::api::heartbeat::Heartbeat;
+use enfilade_meta::api::root::{Addresses, RootCommand};
+use enfilade_meta::partition;
 use enfilade_meta::testing::until;
 use enfilade_placement::{
     ChainId, ClusterId, DriveId, EnclosureId, EnclosureState, Generation, Incarnation, IntentId,
@@ -12,13 +17,8 @@ use enfilade_placement::{
 
 use super::harness::{Cluster, FIRST, put};
 use super::replicas::{GROUPS, Writer, ids, started, tune, view};
-use crate::api::MetadataClient as _;
-use crate::api::error::MetadataError;
-use crate::api::heartbeat::Heartbeat;
-use crate::api::root::{Addresses, RootCommand};
-use crate::partition;
 use crate::server::MetadataService;
-use crate::server::read;
+use enfilade_meta::read;
 
 async fn abstains(service: &MetadataService) {
     let refusal = service.voter(FIRST).await.err().expect("it votes");

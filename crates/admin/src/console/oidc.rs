@@ -21,7 +21,7 @@ use sha2::{Digest as _, Sha256};
 use super::s3_request::encode;
 use crate::model::identity::ClientAuth;
 
-/// The kind of [`Settings`] documents, which have their provider's name. They require level 3.
+/// The kind of [`Settings`] documents, which have their provider's name.
 pub(crate) const KIND: &str = "console-login";
 
 const RESPONSE_MAX: usize = 256 << 10;
@@ -39,7 +39,7 @@ pub(crate) struct Settings {
     pub(crate) scopes: Vec<String>,
     /// The client secret, sealed with [`secret_context`], in hexadecimal.
     pub(crate) sealed_secret: Option<String>,
-    /// Overrides discovery. Requires level 4.
+    /// Overrides discovery.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) auth: Option<ClientAuth>,
 }

@@ -5,12 +5,13 @@ mod hosts;
 use std::collections::{BTreeMap, BTreeSet};
 
 pub use self::hosts::{devices, host};
+use enfilade_host::plural::duration;
+
 use crate::model::doctor::Severity::{Failure, Warning};
 use crate::model::doctor::{Diagnosis, Examination, Finding, Severity};
 use crate::model::health::ClientService;
 use crate::model::{Drive, LocalReport, Status};
 use crate::status::codes::{self, Code};
-use crate::status::duration;
 
 /// A clock that is this far from the median is not synchronized.
 const SKEW_WARNING_MS: u64 = 2_000;
@@ -154,11 +155,7 @@ fn node<'a>(
             return None;
         }
     };
-    let Some(examination) = &report.examination else {
-        let problem = "the node runs an older release, so only its ports were checked";
-        findings.add((Warning, "nodes"), &name, problem, "upgrade the node");
-        return None;
-    };
+    let examination = report.examination.as_ref()?;
     if !examination.quorum {
         let problem = "the process cannot reach a quorum of the metadata replicas";
         let advice = "start the nodes that hold metadata replicas, and open their metadata ports; \

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::status::inspect::Inspection;
 
-/// The kind of the documents, each named by its enclosure. Requires level 3.
+/// The kind of the documents, each named by its enclosure.
 const KIND: &str = "enclosure-hardware";
 
 /// The body of a document.

@@ -1,4 +1,4 @@
-//! The join tokens that are valid, and their uses (level 3).
+//! The join tokens that are valid, and their uses.
 
 use std::collections::BTreeMap;
 

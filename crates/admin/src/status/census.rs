@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Result, anyhow};
+use enfilade_host::plural::duration;
 use enfilade_meta::api::MetadataClient;
 use enfilade_meta::env::{Clock, Env};
 use enfilade_placement::Topology;
@@ -14,7 +15,7 @@ use tokio::task::JoinHandle;
 
 use super::gather::scan;
 use super::tally::Tally;
-use super::{Facts, duration, present_state};
+use super::{Facts, present_state};
 use crate::model;
 
 /// Sizes and new volumes show after this time, or after this multiple of the time of a count.

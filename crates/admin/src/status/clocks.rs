@@ -1,11 +1,12 @@
 //! Clocks that deviate from the time by which the cluster erases data (PROTOCOLS 3).
 
+use enfilade_host::plural::duration;
 use enfilade_meta::api::clocks::{DEVIATION_MAX, TrustedTime, agreed_ms, trusted_key};
 use enfilade_meta::api::encoding::decode;
 use enfilade_placement::PartitionId;
 
 use super::verdict::enclosure_subject;
-use super::{Facts, codes, duration};
+use super::{Facts, codes};
 use crate::model::WrongClock;
 use crate::model::health::HealthFinding;
 

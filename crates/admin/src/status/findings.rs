@@ -36,16 +36,26 @@ impl Status {
         self.findings.extend(found);
     }
 
+    /// The texts of the faults that make the cluster unhealthy.
+    pub fn failures(&self) -> Vec<String> {
+        self.texts(Severity::Failure)
+    }
+
+    /// The texts of the conditions that only need attention.
+    pub fn warnings(&self) -> Vec<String> {
+        self.texts(Severity::Warning)
+    }
+
+    fn texts(&self, severity: Severity) -> Vec<String> {
+        let all = self.findings.iter().filter(|it| it.severity == severity);
+        all.map(HealthFinding::text).collect()
+    }
+
     /// Sets all that follows from the findings. It may be repeated after more were added.
     pub(crate) fn conclude(&mut self) {
         link_causes(&mut self.findings);
         self.findings.sort_by_key(|finding| finding.severity);
-        let texts = |severity| {
-            let all = self.findings.iter().filter(|it| it.severity == severity);
-            Vec::from_iter(all.map(HealthFinding::text))
-        };
-        (self.reasons, self.warnings) = (texts(Severity::Failure), texts(Severity::Warning));
-        self.healthy = self.reasons.is_empty();
+        self.healthy = self.failures().is_empty();
         let mut clients = ClientService::default();
         for code in self.findings.iter().filter_map(|it| Code::named(&it.code)) {
             clients.reads = clients.reads.max(code.clients.reads);
@@ -122,7 +132,7 @@ mod tests {
                 "scrub_late"
             ]
         );
-        assert_eq!((status.reasons.len(), status.warnings.len()), (6, 1));
+        assert_eq!((status.failures().len(), status.warnings().len()), (6, 1));
         assert_eq!(status.clients, Some(ClientService::default()));
         let stopping = [codes::NO_LEADER, codes::CLUSTER_FULL];
         let status = concluded(stopping.map(|it| finding(it, "cluster")).into());
@@ -137,11 +147,10 @@ mod tests {
     fn no_detail_of_any_finding_survives_its_removal() {
         let with_detail = |code: &Code| code.found("it".into()).with_detail(": a/secret".into());
         let status = concluded(codes::ALL.iter().map(with_detail).collect());
-        assert_eq!(status.reasons[0], "it: a/secret");
+        assert_eq!(status.failures()[0], "it: a/secret");
         let mut json = json!(status);
         remove_details(&mut json);
         assert!(!json.to_string().contains("secret"));
-        assert_eq!(json["reasons"], json!(vec!["it"; status.reasons.len()]));
-        assert_eq!(json["warnings"], json!(vec!["it"; status.warnings.len()]));
+        assert_eq!(json["findings"][0]["problem"], "it");
     }
 }

@@ -5,8 +5,8 @@ mod splits;
 
 use std::time::Duration;
 
-use enfilade_meta::api::device::Room;
-use enfilade_meta::api::heartbeat::{DriveBeat, SampleBeat, ScrubBeat};
+use enfilade_meta::api::device::FillLevel;
+use enfilade_meta::api::heartbeat::{DriveHeartbeat, SampleSummary, ScrubSummary};
 use enfilade_meta::api::level::Level;
 use enfilade_meta::api::roles::Role;
 use enfilade_meta::api::root::{LedgerRange, Partition};
@@ -123,7 +123,7 @@ fn process(id: u32, state: &str) -> model::Process {
 fn a_whole_cluster_is_healthy() {
     let status = build(&facts(), &[process(1, "running")]);
     assert_eq!(
-        (status.healthy, status.reasons, status.warnings),
+        (status.healthy, status.failures(), status.warnings()),
         (true, vec![], vec![])
     );
     assert_eq!((status.tolerance.m, status.tolerance.f), (2, 2));
@@ -186,9 +186,9 @@ fn lost_enclosures_are_reasons_and_their_shards_are_missing() {
         "the root group in enclosure 2 is not responding",
     ] {
         assert!(
-            status.reasons.iter().any(|r| r.contains(reason)),
+            status.failures().iter().any(|r| r.contains(reason)),
             "{:?}",
-            status.reasons
+            status.failures()
         );
     }
 }
@@ -210,11 +210,11 @@ fn metadata_devices_are_warned_of_when_tight_and_a_reason_when_full() {
             ..DeviceStatus::default()
         }),
     };
-    facts.roles = vec![device(1, Room::Ample), device(2, Room::Tight)];
+    facts.roles = vec![device(1, FillLevel::Ample), device(2, FillLevel::Tight)];
     let status = build(&facts, &[]);
     assert!(status.healthy && status.meta_devices.len() == 2);
-    let [warning] = &status.warnings[..] else {
-        panic!("{:?}", status.warnings);
+    let [warning] = &status.warnings()[..] else {
+        panic!("{:?}", status.warnings());
     };
     assert!(
         warning.contains("enclosure 2 is nearly full (87 % of 1.0 GiB"),
@@ -222,13 +222,13 @@ fn metadata_devices_are_warned_of_when_tight_and_a_reason_when_full() {
     );
     assert!(warning.contains("`enfilade meta move-inline"), "{warning}");
     assert_eq!(status.meta_devices[0].percent(), 87);
-    facts.roles.push(device(3, Room::Full));
+    facts.roles.push(device(3, FillLevel::Full));
     let status = build(&facts, &[]);
     assert!(!status.healthy);
     assert!(
-        status.reasons[0].contains("writes are refused"),
+        status.failures()[0].contains("writes are refused"),
         "{:?}",
-        status.reasons
+        status.failures()
     );
 }
 
@@ -255,7 +255,7 @@ fn a_process_that_was_just_killed_is_a_reason_before_any_heartbeat_is_missed() {
         "the process of enclosure 6 is exited",
         "1 shard of a volume is missing",
     ];
-    assert_eq!(status.reasons, reasons);
+    assert_eq!(status.failures(), reasons);
     assert_eq!((status.drives.absent, status.volumes.degraded), (1, 1));
 }
 
@@ -269,7 +269,7 @@ fn a_group_that_nobody_speaks_for_has_no_leader_and_silent_replicas() {
     assert_eq!(status.groups[1].silent, [1, 2, 3, 4, 5]);
     assert!(
         status
-            .reasons
+            .failures()
             .contains(&"partition 1 has no leader".to_owned())
     );
 }
@@ -284,9 +284,9 @@ fn a_single_replica_is_warned_about_and_silence_is_never_green() {
         status.voters = vec![EnclosureId::new(1)];
     }
     let status = build(&facts, &[]);
-    assert!(status.healthy && status.warnings[0].contains("single replica: losing enclosure 1"));
+    assert!(status.healthy && status.warnings()[0].contains("single replica: losing enclosure 1"));
     let silent = unknown("nobody there", &[process(1, "running")]);
-    assert!(!silent.healthy && silent.reasons[0].contains("nobody there"));
+    assert!(!silent.healthy && silent.failures()[0].contains("nobody there"));
 }
 
 #[test]
@@ -295,7 +295,7 @@ fn a_drive_that_was_given_up_is_no_reason_but_what_was_on_it_is() {
     let drive = DriveId::new(2);
     facts.view.topology.drives.get_mut(&drive).unwrap().state = DriveState::Replaced;
     let status = build(&facts, &[]);
-    assert_eq!(status.reasons, ["1 shard of a volume is missing"]);
+    assert_eq!(status.failures(), ["1 shard of a volume is missing"]);
     assert_eq!((status.drives.total, status.drives.absent), (5, 0));
     let drives = crate::status::drives::list(&with_volume(&facts, &[]), &[]);
     assert_eq!((drives.len(), drives[1].state.as_str()), (6, "replaced"));
@@ -308,11 +308,15 @@ fn a_drive_that_was_given_up_is_no_reason_but_what_was_on_it_is() {
         facts.view.topology.drives.get_mut(&drive).unwrap().state = state;
         let status = build(&facts, &[]);
         let reason = format!("(slot 0 of enclosure 2) is {word}");
-        assert!(status.reasons[0].ends_with(&reason), "{:?}", status.reasons);
+        assert!(
+            status.failures()[0].ends_with(&reason),
+            "{:?}",
+            status.failures()
+        );
     }
 }
 
-fn report(facts: &mut Facts, enclosure: u32, beat: DriveBeat) {
+fn report(facts: &mut Facts, enclosure: u32, beat: DriveHeartbeat) {
     facts.reports.push(DriveReport {
         enclosure: EnclosureId::new(enclosure),
         age: Duration::from_secs(1),
@@ -324,9 +328,9 @@ fn report(facts: &mut Facts, enclosure: u32, beat: DriveBeat) {
 fn a_reason_is_told_with_the_state_that_it_is_for() {
     let mut facts = facts();
     let (id, reason) = (DriveId::new(2), "sync of a log: i/o error".to_owned());
-    let beat = DriveBeat {
+    let beat = DriveHeartbeat {
         reason: reason.clone(),
-        ..DriveBeat::new(id, DriveState::Failing, 1 << 30, 0)
+        ..DriveHeartbeat::new(id, DriveState::Failing, 1 << 30, 0)
     };
     report(&mut facts, 2, beat);
     // The state is not committed yet.
@@ -334,30 +338,34 @@ fn a_reason_is_told_with_the_state_that_it_is_for() {
     facts.view.topology.drives.get_mut(&id).unwrap().state = DriveState::Failing;
     let status = build(&facts, &[]);
     let told = format!("is failing: {reason}");
-    assert!(status.reasons[0].ends_with(&told), "{:?}", status.reasons);
+    assert!(
+        status.failures()[0].ends_with(&told),
+        "{:?}",
+        status.failures()
+    );
     assert_eq!(crate::status::drives::list(&facts, &[])[1].reason, reason);
     // What it said before it became another.
     facts.view.topology.drives.get_mut(&id).unwrap().state = DriveState::Gone;
     let status = build(&facts, &[]);
     assert!(
-        status.reasons[0].ends_with("is gone"),
+        status.failures()[0].ends_with("is gone"),
         "{:?}",
-        status.reasons
+        status.failures()
     );
 }
 
 #[test]
 fn two_drives_with_one_uuid_are_an_alarm_for_as_long_as_somebody_says_so() {
     let mut facts = facts();
-    let twin = DriveBeat {
+    let twin = DriveHeartbeat {
         twin: "found in a and b".to_owned(),
-        ..DriveBeat::new(DriveId::new(2), DriveState::Foreign, 0, 0)
+        ..DriveHeartbeat::new(DriveId::new(2), DriveState::Foreign, 0, 0)
     };
     report(&mut facts, 5, twin);
     let status = build(&facts, &[]);
     let drive = DriveId::new(2);
     let alarm = format!("ALARM: two drives have the UUID {drive}: enclosure 5: found in a and b");
-    assert_eq!(status.reasons, [alarm]);
+    assert_eq!(status.failures(), [alarm]);
     let drives = crate::status::drives::list(&facts, &[]);
     assert_eq!(drives[1].twins, ["enclosure 5: found in a and b"]);
     // Where it is attached nothing is wrong with it.
@@ -373,25 +381,29 @@ fn two_drives_with_one_uuid_are_an_alarm_for_as_long_as_somebody_says_so() {
 fn scrub_that_is_late_by_two_periods_is_warned_of() {
     let mut facts = facts();
     for (drive, oldest_s) in [(1, 20), (2, 250)] {
-        let scrub = ScrubBeat {
+        let scrub = ScrubSummary {
             period_s: 100,
             complete_s: None,
             oldest_s,
             percent: 40,
-            samples: SampleBeat::default(),
+            samples: SampleSummary::default(),
         };
         let id = DriveId::new(u128::from(drive));
-        let beat = DriveBeat {
+        let beat = DriveHeartbeat {
             scrub: Some(scrub),
-            ..DriveBeat::new(id, DriveState::Healthy, 1 << 30, 0)
+            ..DriveHeartbeat::new(id, DriveState::Healthy, 1 << 30, 0)
         };
         report(&mut facts, drive, beat);
     }
     let status = build(&facts, &[]);
     assert!(status.healthy);
     let late = "has not been scrubbed for 4 min; the scrub period is 1 min";
-    assert_eq!(status.warnings.len(), 1);
-    assert!(status.warnings[0].ends_with(late), "{:?}", status.warnings);
+    assert_eq!(status.warnings().len(), 1);
+    assert!(
+        status.warnings()[0].ends_with(late),
+        "{:?}",
+        status.warnings()
+    );
     assert_eq!(status.drives.scrub.unwrap().oldest, 250);
 }
 
@@ -400,30 +412,30 @@ fn scrub_that_is_late_by_two_periods_is_warned_of() {
 fn wrong_bytes_under_right_checksums_are_warned_of_and_are_alarming_when_nobody_can_be_blamed() {
     let mut facts = facts();
     let say = |facts: &mut Facts, drive: u32, wrong, unclear| {
-        let samples = SampleBeat {
+        let samples = SampleSummary {
             blobs: 100,
             wrong,
             unclear,
         };
-        let scrub = ScrubBeat {
+        let scrub = ScrubSummary {
             samples,
-            ..ScrubBeat::default()
+            ..ScrubSummary::default()
         };
         let id = DriveId::new(u128::from(drive));
-        let beat = DriveBeat {
+        let beat = DriveHeartbeat {
             scrub: Some(scrub),
-            ..DriveBeat::new(id, DriveState::Healthy, 1 << 30, 0)
+            ..DriveHeartbeat::new(id, DriveState::Healthy, 1 << 30, 0)
         };
         report(facts, drive, beat);
     };
     say(&mut facts, 1, 3, 0);
     let status = build(&facts, &[]);
     assert!(status.healthy);
-    assert!(status.warnings[0].starts_with("3 fragments were silently corrupted"));
+    assert!(status.warnings()[0].starts_with("3 fragments were silently corrupted"));
     say(&mut facts, 2, 0, 1);
     let status = build(&facts, &[]);
     assert!(!status.healthy);
-    assert!(status.reasons[0].starts_with("ALARM: 1 blob is corrupt"));
+    assert!(status.failures()[0].starts_with("ALARM: 1 blob is corrupt"));
     assert_eq!(status.drives.samples.decoded, 200);
 }
 
@@ -464,7 +476,7 @@ fn a_volume_that_the_hardware_could_spread_is_weakened_unless_a_drain_asked_for_
             .state = state;
         let status = super::build(&facts, &[]);
         assert_eq!(status.volumes.weakened, 1, "{state:?}");
-        assert!(status.warnings.contains(&weakened::describe(1)));
+        assert!(status.warnings().contains(&weakened::describe(1)));
         let families = metrics::gather(true, Some(&status)).unwrap();
         let text = prometheus::TextEncoder::new()
             .encode_to_string(&families)

@@ -2,13 +2,14 @@
 
 use enfilade_host::hardware;
 use enfilade_host::plural::counted;
+use enfilade_host::plural::duration;
 use enfilade_placement::units::ByteSize;
 use enfilade_placement::{Drive, DriveState, Enclosure, EnclosureState, Profile};
 
 use crate::model;
 use crate::model::health::HealthFinding;
 use crate::status::drives::DriveReports;
-use crate::status::{Facts, duration, group, group_name, word};
+use crate::status::{Facts, group, group_name, word};
 use crate::status::{codes, durability, ports, space};
 
 /// The subject of a finding about an enclosure, as in events.

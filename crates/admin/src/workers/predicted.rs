@@ -17,7 +17,7 @@ use crate::api::hardware::plans::{Change, dry_run};
 use crate::api::routes::Admin;
 use crate::hardware::Inventory;
 
-/// The kind of the document that lists the drains. Requires level 3.
+/// The kind of the document that lists the drains.
 const KIND: &str = "predicted-drains";
 
 /// The pause between two looks at the records, and after a drain was not possible.

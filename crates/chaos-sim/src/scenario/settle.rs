@@ -34,7 +34,7 @@ pub(super) async fn is_idle(admin: Admin) -> Result<()> {
 /// Requires that `status` reports full redundancy.
 pub(super) async fn is_healthy(admin: Admin) -> Result<()> {
     let status = admin.get("status").await?;
-    ensure!(status["healthy"] == true, "{}", status["reasons"]);
+    ensure!(status["healthy"] == true, "{}", status["findings"]);
     let (volumes, missing) = (&status["volumes"], &status["missing"]);
     ensure!(
         volumes["whole"] == volumes["total"],

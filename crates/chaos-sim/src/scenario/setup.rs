@@ -111,7 +111,7 @@ impl Scenario {
         }
         let is_ready = async || {
             let status = admin.get("status").await?;
-            ensure!(status["healthy"] == true, "{}", status["reasons"]);
+            ensure!(status["healthy"] == true, "{}", status["findings"]);
             ensure!(status["drives"]["total"] == drives, "{}", status["drives"]);
             ensure!(
                 status["volumes"]["by_state"]["open"].as_u64() > Some(0),

@@ -97,10 +97,10 @@ struct Priced<'a> {
 }
 
 impl<'a> Priced<'a> {
-    /// A job is shown even without its charges, which an earlier release does not report.
     async fn fetch(args: &AdminArgs, job: &'a Job) -> Result<Self> {
-        let costs = client(args)?.get(&format!("{}/costs", path(&job.id))).await;
-        let costs = costs.unwrap_or_default();
+        let costs = client(args)?
+            .get(&format!("{}/costs", path(&job.id)))
+            .await?;
         Ok(Self { job, costs })
     }
 }

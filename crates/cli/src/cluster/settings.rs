@@ -14,8 +14,7 @@ use enfilade_placement::units::ByteSize;
 use crate::AdminArgs;
 use crate::commands::{client, print, show};
 
-/// A server of version 1 ignores the query.
-const ROUTE: &str = "settings?all";
+const ROUTE: &str = "settings";
 
 /// Subcommands of `settings`.
 #[derive(Debug, Subcommand)]
@@ -94,8 +93,7 @@ fn format_settings(tuning: &Tuning) -> String {
         Some(InlineDays::After(days)) => {
             format!("after {}", counted(days, "day", "days"))
         }
-        Some(InlineDays::Off) => "off".to_owned(),
-        None => "off (needs feature level 2)".to_owned(),
+        Some(InlineDays::Off) | None => "off".to_owned(),
     };
     let lines = [
         ("annual drive failures", percent(tuning.drive_failures_ppm)),

@@ -205,8 +205,6 @@ mod tests {
             json!({
                 "groups": [{"id": 1}],
                 "findings": [{"severity": "warning", "problem": "it fails", "detail": null}],
-                "warnings": ["it fails"],
-                "reasons": [],
             })
         );
     }

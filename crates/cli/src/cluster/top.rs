@@ -133,7 +133,7 @@ fn render(subject: Subject, by: Order, top: &Top) -> String {
     if !top.silent.is_empty() {
         let _ = writeln!(
             text,
-            "\nNot counted (no response, or an older release): {}",
+            "\nNot counted (no response): {}",
             printable(&top.silent.join(", "))
         );
     }

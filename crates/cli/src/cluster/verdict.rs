@@ -29,11 +29,6 @@ pub(crate) fn lines(status: &Status, is_whole: bool) -> Vec<(&'static str, Strin
         "NOT HEALTHY"
     };
     lines.push(("status", verdict.to_owned()));
-    // A former release has only the texts.
-    if status.findings.is_empty() {
-        lines.extend(status.reasons.iter().map(|it| ("", format!("- {it}"))));
-        lines.extend(status.warnings.iter().map(|it| ("warning", it.clone())));
-    }
     let causes = status.findings.iter();
     let causes = Vec::from_iter(causes.filter(|it| is_whole || it.cause.is_none()));
     for (index, finding) in causes.iter().enumerate() {

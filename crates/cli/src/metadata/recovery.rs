@@ -6,7 +6,7 @@ use anyhow::Result;
 use clap::{Args, Subcommand};
 use enfilade_admin::model::extents;
 use enfilade_admin::model::recovery::{FinishRequest, GonePage, NewerPage, NewerRequest, Recovery};
-use enfilade_admin::status::duration;
+use enfilade_host::plural::duration;
 use serde::Serialize;
 
 use crate::commands::{client, print, say, show};
@@ -47,9 +47,6 @@ pub struct RestoreFinishArgs {
     /// Finishes although the restore is not known to be complete.
     #[arg(long)]
     pub(crate) allow_lost_writes: bool,
-    /// The former name of --allow-lost-writes.
-    #[arg(long)]
-    pub(crate) allow_lost_stubs: bool,
     #[command(flatten)]
     pub admin: AdminArgs,
 }
@@ -78,9 +75,7 @@ async fn finish(args: &RestoreFinishArgs) -> Result<()> {
     let how = FinishRequest {
         force: args.force,
         discard_newer: args.discard_newer,
-        // Earlier releases know only this name.
-        allow_lost_stubs: args.allow_lost_writes || args.allow_lost_stubs,
-        allow_lost_writes: false,
+        allow_lost_writes: args.allow_lost_writes,
     };
     let now: Recovery = client(&args.admin)?.post("restore/finish", &how).await?;
     print(&args.admin, &now, || text(&now))

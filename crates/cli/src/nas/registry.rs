@@ -53,12 +53,7 @@ fn condition(report: &NasReport) -> String {
 
 pub(super) async fn list(bucket: &str, admin: &AdminArgs) -> Result<()> {
     let client = client(admin)?;
-    let path = format!("buckets/{bucket}/nas");
-    let reports: Vec<NasReport> = match client.get(&format!("{path}/reports")).await {
-        Ok(reports) => reports,
-        // A cluster of a former release has only the registrations.
-        Err(_) => client.get(&path).await?,
-    };
+    let reports: Vec<NasReport> = client.get(&format!("buckets/{bucket}/nas/reports")).await?;
     print(admin, &reports, || {
         let row = |one: &NasReport| {
             let mode = if one.attached {

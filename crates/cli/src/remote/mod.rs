@@ -334,7 +334,7 @@ fn format_details(remote: &RemoteJson) -> String {
             options.minimum_days.map(|days| days.to_string()),
         ),
         ("restores", restores),
-        ("clients see", remote.show_offline.map(shown_class)),
+        ("clients see", remote.options.show_offline.map(shown_class)),
         ("verification", remote.verification.clone()),
         ("prices", (!prices.is_empty()).then(|| prices.join(","))),
         ("owner", remote.owner.clone()),

@@ -22,7 +22,6 @@ pub struct TlsConfig {
     pub key: Option<PathBuf>,
     /// Whether the process refuses plaintext on every port, and never sends any to a peer.
     pub required: bool,
-    // Release 0.3.0 refuses the following keys, so they are written only if set.
     /// Whether rustls frames all records, instead of our faster record layer.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub rustls_only: bool,

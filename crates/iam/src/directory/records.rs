@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 use crate::ROOT_ACCOUNT;
 
@@ -13,13 +14,13 @@ pub fn secret_context(id: &str) -> Vec<u8> {
     format!("access-key:{id}").into_bytes()
 }
 
-/// The owner of buckets and objects. Its document is named by its id.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// The owner of buckets and objects.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Account {
     /// Twelve digits. Also the canonical user id in ACLs.
     pub id: String,
-    /// The name shown in ACLs and listings.
+    /// The name in ACLs and listings.
     pub display_name: String,
     /// The address by which ACLs may name the account.
     pub email: Option<String>,

@@ -10,6 +10,7 @@ use std::str::FromStr;
 use enfilade_placement::intent::ClassIntent;
 use enfilade_placement::{BucketId, DriveId, PoolId, Profile, VolumeKind};
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 use super::document::{DocumentEdit, DocumentKey, Documents};
 use super::encoding::{decode, encode};
@@ -21,7 +22,7 @@ pub const STANDARD: &str = "STANDARD";
 /// The kind of a class's document. The document has the class's name.
 pub const CLASS_KIND: &str = "class";
 
-/// The kind of the cluster document that names the default class. Requires level 4.
+/// The kind of the cluster document that names the default class.
 pub const DEFAULT_KIND: &str = "default-class";
 
 /// The kind of a pool's document. The document's name is the label.
@@ -31,13 +32,11 @@ pub const POOL_KIND: &str = "pool";
 pub const STORAGE_KIND: &str = "storage";
 
 /// The compression of new data.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Compression {
-    /// Data is stored as it is.
     #[default]
     Off,
-    /// Compressible data is stored in zstd frames.
     Zstd,
 }
 

@@ -172,7 +172,7 @@ pub enum ETags {
     /// ETags, without quotes.
     These(Vec<String>),
     /// In `If-Match` of a write or a delete: the key's newest version, which may be a delete
-    /// marker, has this stamp. Needs level 4.
+    /// marker, has this stamp.
     Newest(Stamp),
 }
 
@@ -362,7 +362,7 @@ pub enum ImportAs {
 }
 
 impl KeyOp {
-    /// Adds extensions. Without any, the operation is unchanged and thus valid at level 1.
+    /// Adds extensions. Without any, the operation is unchanged.
     #[must_use]
     pub fn with(self, added: Extensions) -> Self {
         match self {
@@ -387,7 +387,7 @@ impl KeyOp {
         }
     }
 
-    /// Adds messages. Without any, the operation is unchanged and thus valid at level 1.
+    /// Adds messages. Without any, the operation is unchanged.
     #[must_use]
     pub fn publishing(self, added: Vec<Message>) -> Self {
         match self {

@@ -56,7 +56,6 @@ pub fn spare(topology: &Topology, volume: &Volume, rows: &[LedgerRow]) -> Option
 
 /// The listed blobs that are known to have a stripe with too few fragments. `rows` must be ordered
 /// by volume.
-#[doc(hidden)]
 pub fn unreadable_blobs(
     topology: &Topology,
     volume: &Volume,
@@ -70,7 +69,6 @@ pub fn unreadable_blobs(
 
 /// Whether every blob of the volume that is readable in `before` is still known to be so in
 /// `after`. `rows` must be ordered by volume.
-#[doc(hidden)]
 pub fn keeps_readable_blobs(
     before: &Topology,
     after: &Topology,

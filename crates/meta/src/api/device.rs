@@ -17,9 +17,6 @@ pub enum FillLevel {
     Full,
 }
 
-/// The former name of [`FillLevel`].
-pub use self::FillLevel as Room;
-
 impl FillLevel {
     /// Usage threshold of [`FillLevel::Tight`], in percent.
     pub const TIGHT_PERCENT: u64 = 85;

@@ -15,7 +15,7 @@ use super::encoding::{bytes_field, optional_bytes};
 pub const OBJECT_LOCK: &str = "object-lock";
 
 /// The kind of the document of a bucket that holds the files of a NAS volume. While it exists,
-/// versioning stays enabled. Requires level 3.
+/// versioning stays enabled.
 pub const NAS_ATTACHMENT: &str = "nas-attachment";
 
 /// The kind of the cluster document that exists while data spills to tiers. Garbage then has the
@@ -23,7 +23,7 @@ pub const NAS_ATTACHMENT: &str = "nas-attachment";
 pub const SPACE_SHORTAGE: &str = "space-shortage";
 
 /// The kind of the cluster document that a conversion rewrites while it waits for the space that it
-/// has released. Each change shortens the grace of garbage (PROTOCOLS 20). Requires level 4.
+/// has released. Each change shortens the grace of garbage (PROTOCOLS 20).
 pub const SPACE_WANTED: &str = "space-wanted";
 
 /// Maximum size of a body, in bytes.

@@ -59,7 +59,6 @@ pub fn encode<T: Serialize>(value: &T) -> Vec<u8> {
 }
 
 /// The length of the result of [`encode`], computed without copying the value.
-#[doc(hidden)]
 pub fn encoded_len<T: Serialize>(value: &T) -> usize {
     1 + postcard::serialized_size(value).expect(SERIALIZABLE)
 }
@@ -227,7 +226,6 @@ pub(crate) mod named_bytes {
 }
 
 /// The keys and values of rows, each as a length and raw bytes.
-#[doc(hidden)]
 pub mod byte_rows {
     use serde::{Deserialize, Deserializer, Serialize, Serializer};
 

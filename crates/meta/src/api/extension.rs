@@ -177,7 +177,7 @@ pub enum Extension {
     /// The fields that were extracted from its bytes. Only [`Amendment::Extracted`] sets them.
     Extracted(Extracted),
     /// The time at which a client last changed its tags, at any site, in milliseconds of Unix
-    /// time. Needs level 3.
+    /// time.
     Tagged(u64),
     /// Marks a version that a pass of a live import created, with its id at the source. Needs
     /// level 4.
@@ -498,7 +498,7 @@ pub enum Amendment {
     /// Sets or removes the extracted fields. The revision stays the same, so no other change is
     /// refused as stale because of this one; every other amendment keeps the fields.
     Extracted(Option<Extracted>),
-    /// Replaces the tags, and dates the change. Needs level 3.
+    /// Replaces the tags, and dates the change.
     DatedTags {
         /// The new tags.
         tags: BTreeMap<String, String>,
@@ -506,7 +506,7 @@ pub enum Amendment {
         changed_ms: u64,
     },
     /// Like [`Self::DropLocal`], and releases the confirmed copies on the tier that was the storage
-    /// class, unless it is in `keep`. Needs level 3.
+    /// class, unless it is in `keep`.
     ChangeTier {
         /// As in [`Self::DropLocal`].
         class: RemoteId,
@@ -514,7 +514,7 @@ pub enum Amendment {
         keep: Vec<RemoteId>,
     },
     /// Like [`Self::DropLocal`], and marks the garbage as migrated, so that spilling frees it
-    /// early. Needs level 4.
+    /// early.
     Migrate {
         /// As in [`Self::DropLocal`].
         class: RemoteId,

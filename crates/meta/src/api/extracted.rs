@@ -1,4 +1,4 @@
-//! The fields that were extracted from the bytes of a version (level 2).
+//! The fields that were extracted from the bytes of a version.
 //!
 //! They are derived data: they can be computed again, and no decision about the bytes uses them.
 

@@ -48,9 +48,6 @@ pub struct DriveHeartbeat {
     pub scrub: Option<ScrubSummary>,
 }
 
-/// The former name of [`DriveHeartbeat`].
-pub type DriveBeat = DriveHeartbeat;
-
 impl DriveHeartbeat {
     /// Creates an entry with all optional details empty.
     pub const fn new(drive: DriveId, state: DriveState, capacity: u64, used: u64) -> Self {
@@ -86,9 +83,6 @@ pub struct ScrubSummary {
     pub samples: SampleSummary,
 }
 
-/// The former name of [`ScrubSummary`].
-pub type ScrubBeat = ScrubSummary;
-
 /// Results of decoding randomly sampled blobs of a drive since its node started (PROTOCOLS 18).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct SampleSummary {
@@ -99,9 +93,6 @@ pub struct SampleSummary {
     /// Corrupt blobs for which the faulty fragment could not be identified.
     pub unclear: u64,
 }
-
-/// The former name of [`SampleSummary`].
-pub type SampleBeat = SampleSummary;
 
 /// A node's latest report on one drive.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -150,9 +141,6 @@ impl ShardHeartbeat {
     }
 }
 
-/// The former name of [`ShardHeartbeat`].
-pub type ShardBeat = ShardHeartbeat;
-
 /// The root leader's response to a heartbeat.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HeartbeatReply {
@@ -174,6 +162,3 @@ pub struct GatewayHeartbeat {
     /// Age of the oldest in-flight read, if any.
     pub oldest_read: Option<Duration>,
 }
-
-/// The former name of [`GatewayHeartbeat`].
-pub type GatewayBeat = GatewayHeartbeat;

@@ -1,4 +1,4 @@
-//! A restore in which the nodes load the partitions (PROTOCOLS 9). Requires level 3.
+//! A restore in which the nodes load the partitions (PROTOCOLS 9).
 //!
 //! Such a restore begins with a root state that has no partitions. Each node offers the states that
 //! it can load, and the root group chooses among them once it has heard every former host.

@@ -5,12 +5,10 @@
 //! and on the wire.
 
 pub mod class;
-#[doc(hidden)]
 pub mod clocks;
 pub mod command;
 #[cfg(any(test, feature = "test-util"))]
 pub mod conformance;
-#[doc(hidden)]
 pub mod content;
 pub mod damage;
 pub mod device;
@@ -48,9 +46,6 @@ pub mod split;
 pub mod tuning;
 pub mod watch;
 pub mod work;
-
-/// The former name of [`watch`].
-pub use self::watch as news;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -160,7 +155,7 @@ pub trait MetadataClient: Send + Sync + 'static {
     async fn usage(&self, bucket: BucketId) -> Result<Usage>;
 
     /// Like [`Self::usage`] for several buckets, with one request per partition. Empty buckets may
-    /// be omitted. Requires level 2.
+    /// be omitted.
     async fn usage_of(&self, buckets: &BTreeSet<BucketId>) -> Result<BTreeMap<BucketId, Usage>>;
 
     /// Lists one page of a bucket's open multipart uploads, ordered by key, then upload id.
@@ -275,7 +270,7 @@ pub trait MetadataClient: Send + Sync + 'static {
     async fn retention(&self) -> Result<reads::Retention>;
 
     /// Reports the demand of a gateway's tenants to the root leader, which keeps the report in
-    /// memory, and returns the gateway's rates. Requires level 2.
+    /// memory, and returns the gateway's rates.
     async fn report_demand(&self, report: DemandReport) -> Result<Allotments>;
 
     /// Returns the latest reports that the root leader has received on drives that nodes serve or
@@ -292,7 +287,6 @@ pub trait MetadataClient: Send + Sync + 'static {
 
     /// Reads the clocks of the given metadata services, or of all. Those that do not respond are
     /// left out.
-    #[doc(hidden)]
     async fn clocks(
         &self,
         of: Option<&[enfilade_placement::EnclosureId]>,

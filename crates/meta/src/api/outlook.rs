@@ -24,9 +24,6 @@ pub struct MoveForecast {
     grain: u64,
 }
 
-/// The former name of [`MoveForecast`].
-pub type Outlook = MoveForecast;
-
 impl MoveForecast {
     /// Builds the forecast from drive heartbeats, ignoring intents that `goes_on` rejects.
     pub fn new<'a>(
@@ -62,7 +59,6 @@ impl MoveForecast {
     }
 
     /// The last reported bytes of a drive's shard logs; `None` if it has no report of any.
-    #[doc(hidden)]
     pub fn logs(&self, drive: DriveId) -> Option<u64> {
         self.logs.get(&drive).copied().filter(|logs| *logs > 0)
     }

@@ -1,4 +1,4 @@
-//! Hints about the work that waits in partitions (level 2, PROTOCOLS 20).
+//! Hints about the work that waits in partitions (PROTOCOLS 20).
 //!
 //! Partition leaders report to the root leader, so that an idle node or gateway sends one request
 //! instead of one per partition. A hint only decides when a partition is read, and never replaces

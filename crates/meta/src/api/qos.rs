@@ -1,5 +1,5 @@
 //! Quality of service: the policies of tenants, and the exchange in which gateways report their
-//! demand to the root leader and receive rates (level 2, PROTOCOLS 16).
+//! demand to the root leader and receive rates (PROTOCOLS 16).
 
 use enfilade_placement::GatewayId;
 use serde::{Deserialize, Serialize};

@@ -23,9 +23,6 @@ pub struct FetchedObject {
     pub inline: Bytes,
 }
 
-/// The former name of [`FetchedObject`].
-pub type Found = FetchedObject;
-
 /// A blob and its offset in the object.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BlobAt {

@@ -73,9 +73,9 @@ pub enum Content {
         /// How many blobs.
         blobs: u32,
     },
-    /// Any other variant, with extensions. Requires level 2.
+    /// Any other variant, with extensions.
     Extended(Box<ExtendedContent>),
-    /// No local bytes: the data is in the version's remote copies. Requires level 2.
+    /// No local bytes: the data is in the version's remote copies.
     Remote,
 }
 

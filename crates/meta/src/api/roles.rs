@@ -48,9 +48,6 @@ pub struct MetaHeartbeat {
     pub device: Option<DeviceStatus>,
 }
 
-/// The former name of [`MetaHeartbeat`].
-pub type MetaBeat = MetaHeartbeat;
-
 /// The latest report that the root leader has received from a role.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RoleReport {
@@ -113,7 +110,6 @@ fn expected(view: &RootView) -> BTreeSet<Role> {
 }
 
 /// The enclosures that hold metadata replicas.
-#[doc(hidden)]
 pub fn holders(view: &RootView) -> BTreeSet<EnclosureId> {
     let replicas = view.groups().flat_map(|group| view.replicas_of(group));
     replicas.copied().collect()

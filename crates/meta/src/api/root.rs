@@ -472,9 +472,6 @@ pub struct BootstrapParams {
     pub replicas: Vec<EnclosureId>,
 }
 
-/// The former name of [`BootstrapParams`].
-pub type Birth = BootstrapParams;
-
 /// Where an enclosure's services listen, each `host:port` or empty.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Addresses {

@@ -1,4 +1,4 @@
-//! The search of current versions by an expression, which partitions evaluate (level 2).
+//! The search of current versions by an expression, which partitions evaluate.
 
 mod candidate;
 mod field;

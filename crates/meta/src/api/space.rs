@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 
 use enfilade_placement::choose::{Fill, choose, complete, is_below_fill_limit};
-#[doc(hidden)]
 pub use enfilade_placement::tolerance::Protection;
 use enfilade_placement::{
     Drive, DriveId, DriveState, EnclosureState, Topology, Volume, VolumeKind, VolumeState,
@@ -90,7 +89,6 @@ fn protection_on(
 
 /// The protection that a new volume would have if no drive were full, but only if the drives with
 /// space cannot provide it. Of those, only the ones that are in service and `is_usable` count.
-#[doc(hidden)]
 pub fn shortfall(
     view: &RootView,
     catalog: &ClassCatalog,
@@ -130,7 +128,6 @@ pub fn is_short(view: &RootView) -> bool {
 
 /// Whether any class lacks volumes although enough of its drives are in service. With too few, the
 /// lack of volumes is an outage.
-#[doc(hidden)]
 pub fn has_run_out(view: &RootView, catalog: &ClassCatalog) -> bool {
     let has_drives = |kind: VolumeKind| {
         let drives = view.topology.drives.keys().copied();

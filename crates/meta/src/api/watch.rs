@@ -53,14 +53,8 @@ pub enum RootUpdate {
     Whole(RootView),
 }
 
-/// The former name of [`RootUpdate`].
-pub use self::RootUpdate as RootNews;
-
 /// New values by key; `None` marks a removal.
 pub type MapDelta<K, V> = Vec<(K, Option<V>)>;
-
-/// The former name of [`MapDelta`].
-pub type Changed<K, V> = MapDelta<K, V>;
 
 /// The delta between two root states.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]

@@ -1,4 +1,4 @@
-//! Background work in partitions: leased tasks, the outbox and the scan of versions (level 2).
+//! Background work in partitions: leased tasks, the outbox and the scan of versions.
 //!
 //! Tasks and queues are side rows. A split copies the tasks to the child and ends their leases on
 //! both sides. Queue entries stay with the parent, and outlive their buckets.
@@ -64,9 +64,9 @@ pub enum Queue {
     /// Versions that extraction could not read, to be tried again.
     ExtractionRetries,
     /// New locations of versions, for the [move journal](super::journal). Each is the body of an
-    /// [`Item::Message`]. Requires level 3.
+    /// [`Item::Message`].
     Moves,
-    /// Keys that others have changed, for the NAS volume with this id. Requires level 3.
+    /// Keys that others have changed, for the NAS volume with this id.
     Changes(u64),
 }
 
@@ -291,7 +291,7 @@ pub enum TaskOp {
         /// The number to subtract.
         count: u64,
     },
-    /// Removes single entries of a queue, and leaves those before them. Requires level 3.
+    /// Removes single entries of a queue, and leaves those before them.
     Acknowledge {
         /// The holder's fencing number.
         fence: u64,
@@ -467,7 +467,7 @@ pub trait WorkClient: Send + Sync + 'static {
     /// level 3.
     async fn journal(&self, partition: PartitionId, op: JournalOp) -> Result<Outcome>;
 
-    /// Leaves at least `count` stamps unused in every partition. Requires level 3.
+    /// Leaves at least `count` stamps unused in every partition.
     async fn skip_stamps(&self, count: u64) -> Result<()>;
 
     /// Returns a queue's entries with sequence numbers above `after`, in order: at most `limit`,

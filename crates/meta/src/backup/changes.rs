@@ -27,7 +27,7 @@ use crate::rows::Row;
 pub const FOLDER: &str = "changes";
 
 /// On a backup tier, the folder above [`FOLDER`] may be this and the id of a master key. Its pieces
-/// are then sealed with that key. Requires level 4.
+/// are then sealed with that key.
 pub const SEALED: &str = "sealed-";
 
 /// The copies of points cover a minute of rounds, because a restore may not admit the last ones.

@@ -1,8 +1,6 @@
 //! The files of a metadata backup, of saved changes and of the move journal.
 
-#[doc(hidden)]
 pub mod changes;
-#[doc(hidden)]
 pub mod file;
 pub mod journal;
 
@@ -18,12 +16,10 @@ use crate::api::restore::{ExportHead, ExportPart};
 use file::Reader;
 
 /// The manifest's file name. A directory without it holds no backup, or an incomplete one.
-#[doc(hidden)]
 pub const MANIFEST: &str = "manifest";
 
 /// At level 4, the first rows of a group are in this table, which no store has. Its only row tells
 /// where in the group's log the backup was taken.
-#[doc(hidden)]
 pub const POSITION_TABLE: u8 = u8::MAX;
 
 /// The contents of a backup.
@@ -98,7 +94,6 @@ pub enum BackupError {
 }
 
 impl BackupError {
-    #[doc(hidden)]
     pub fn io(path: &Path) -> impl Fn(io::Error) -> Self + '_ {
         move |source| Self::Io {
             path: path.to_owned(),
@@ -115,7 +110,6 @@ impl BackupError {
 }
 
 /// The path of a group's file.
-#[doc(hidden)]
 pub fn path_of(folder: &Path, group: PartitionId) -> PathBuf {
     match group {
         PartitionId::ROOT => folder.join("root"),
@@ -157,7 +151,6 @@ pub fn manifest(folder: &Path) -> Result<Manifest, BackupError> {
 type RowVisitor<'a> = dyn FnMut(u8, Vec<(Vec<u8>, Vec<u8>)>) -> Result<(), BackupError> + 'a;
 
 /// Reads a group's rows. They are known to match the manifest only once this returns `Ok`.
-#[doc(hidden)]
 pub fn read(folder: &Path, file: &GroupFile, take: &mut RowVisitor<'_>) -> Result<(), BackupError> {
     let path = path_of(folder, file.head.group);
     let damaged = |reason: &str| BackupError::damaged(&path, reason);
@@ -190,7 +183,6 @@ pub fn read(folder: &Path, file: &GroupFile, take: &mut RowVisitor<'_>) -> Resul
 }
 
 /// The value of a group's row in [`POSITION_TABLE`], if it has one that is intact.
-#[doc(hidden)]
 pub fn position_row(folder: &Path, file: &GroupFile) -> Option<Vec<u8>> {
     let mut reader = Reader::open(&path_of(folder, file.head.group)).ok()?;
     reader.next::<ExportPart>().ok()?;

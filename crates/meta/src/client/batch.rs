@@ -1,4 +1,4 @@
-//! Sends concurrent single-key requests to a remote leader in one message, from level 2.
+//! Sends concurrent single-key requests to a remote leader in one message.
 //!
 //! A gRPC call costs more than the read or proposal that it carries. A request therefore goes at
 //! once only while few others are in flight to its group. Otherwise it waits for one of those to

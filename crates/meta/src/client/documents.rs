@@ -50,7 +50,7 @@ impl DocumentCache {
     }
 
     /// Returns a snapshot that includes every edit acknowledged before the call. Only changes are
-    /// transferred. A cluster at level 1 has no documents.
+    /// transferred.
     ///
     /// # Errors
     /// When a metadata request fails. The cached snapshot is then unchanged.
@@ -76,7 +76,7 @@ impl DocumentCache {
     /// are refused unless [`Documents::revision`] still has that value.
     ///
     /// # Errors
-    /// When a metadata request fails, or the cluster is at level 1. If the refresh fails, the edits
+    /// When a metadata request fails. If the refresh fails, the edits
     /// were applied nevertheless. After [`RootRefusal::StaleDocument`], refresh and decide again.
     pub async fn edit(
         &self,

@@ -22,6 +22,5 @@ pub mod remote;
 
 pub use in_process::InProcess;
 pub use remote::Remote;
-#[doc(hidden)]
 pub use remote::call_replica;
 pub use retry::{Client, ClientSettings, Transport};

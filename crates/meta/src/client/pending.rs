@@ -7,7 +7,6 @@ use crate::call::{Answer, Call};
 
 impl<T: Transport> Client<T> {
     /// Sends a leader's reports to the root leader.
-    #[doc(hidden)]
     pub async fn report_pending(&self, reports: Vec<PendingReport>) -> Result<()> {
         let call = Call::Pending(PendingCall::Report(reports));
         self.perform(&call, &mut self.effort()).await.map(drop)

@@ -143,7 +143,6 @@ pub(super) enum Kind {
 
 /// The keys of a group's side rows.
 #[derive(Debug, Clone, Copy)]
-#[doc(hidden)]
 pub struct Side(PartitionId);
 
 impl Side {

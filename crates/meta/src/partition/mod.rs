@@ -9,14 +9,12 @@ mod apply;
 pub mod check;
 mod content;
 mod copies;
-#[doc(hidden)]
 pub mod journal;
 mod keyed;
 mod keys;
 mod outbox;
 mod part;
 pub mod read;
-#[doc(hidden)]
 mod recount;
 pub mod restored;
 mod state;
@@ -151,13 +149,11 @@ fn note_replicas(txn: &mut Txn<'_>, side: Side, change: u64) -> Result<Outcome, 
 
 /// Whether a key of [`Table::Side`] belongs to a whole partition or bucket, so that the commands
 /// for many object keys read it. Such a key has a group, a kind and at most a bucket id.
-#[doc(hidden)]
 pub const fn is_shared_side_row(key: &[u8]) -> bool {
     key.len() <= 4 + 1 + 8
 }
 
 /// Whether a write is to a stored request result or an expiry entry.
-#[doc(hidden)]
 pub fn is_kept_for_a_while(write: &RowWrite) -> bool {
     let kinds = [Kind::Result, Kind::ShortResult, Kind::Expiry].map(|kind| kind as u8);
     write.table == Table::Side && write.key.get(4).is_some_and(|kind| kinds.contains(kind))

@@ -48,20 +48,17 @@ pub(super) fn totals(rows: &dyn Rows) -> Result<DocumentTotals, RowsError> {
 }
 
 /// One document.
-#[doc(hidden)]
 pub fn get(rows: &dyn Rows, key: &DocumentKey) -> Result<Option<Document>, RowsError> {
     let row = typed::load::<DocumentRow>(rows, Table::Root, &keys::document(key))?;
     Ok(row.map(|row| row.document))
 }
 
 /// The revision of the last change to any document.
-#[doc(hidden)]
 pub fn revision(rows: &dyn Rows) -> Result<u64, RowsError> {
     Ok(totals(rows)?.revision)
 }
 
 /// The cluster-wide documents of some kinds.
-#[doc(hidden)]
 pub fn of_kinds(rows: &dyn Rows, kinds: &[&str]) -> Result<Documents, RowsError> {
     let mut found = Vec::new();
     for kind in kinds {

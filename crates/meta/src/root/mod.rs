@@ -9,17 +9,12 @@ pub mod check;
 pub mod documents;
 mod keys;
 pub mod read;
-#[doc(hidden)]
 pub mod restored;
 mod state;
 #[cfg(test)]
 mod tests;
 pub mod watch;
-#[doc(hidden)]
 pub mod written;
-
-/// The former name of [`watch`].
-pub use self::watch as news;
 
 use crate::api::command::GroupTime;
 use crate::api::level::Level;

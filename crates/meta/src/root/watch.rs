@@ -27,9 +27,6 @@ pub struct ChangeHistory {
     names: usize,
 }
 
-/// The former name of [`ChangeHistory`].
-pub type Told = ChangeHistory;
-
 /// The keys that differ between two states.
 #[derive(Debug, Default)]
 struct Step {
@@ -65,7 +62,6 @@ impl ChangeHistory {
     ///
     /// # Errors
     /// When rows cannot be read or decoded.
-    #[doc(hidden)]
     pub fn catch_up(
         &mut self,
         rows: &dyn Rows,
@@ -93,7 +89,6 @@ impl ChangeHistory {
 
     /// How often the view was cloned since it was last rebuilt.
     #[cfg(any(test, feature = "test-util"))]
-    #[doc(hidden)]
     pub fn clones(&self) -> u64 {
         self.newest.as_ref().map_or(0, Snapshots::clones)
     }

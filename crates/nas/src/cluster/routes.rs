@@ -7,6 +7,8 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use futures::TryFutureExt as _;
+use enfilade_remote::RemoteFailure;
 use anyhow::{Context as _, Result, anyhow};
 use bytes::Bytes;
 use enfilade_remote::s3::{Cursor, Page, S3Client};
@@ -225,7 +227,7 @@ impl Routes {
         loop {
             let (url, s3) = self.gateways.current();
             let attempt = async {
-                let s3 = s3.detailed();
+                let s3 = s3;
                 let response = s3.get(&object.key, version, Some(range.clone()), etag);
                 let (_, mut body) = response.await.map_err(|failure| match failure.code() {
                     "InvalidObjectState" => RemoteError::Archived(failure.to_string()),
@@ -252,8 +254,21 @@ impl Routes {
         }
     }
 
-    fn s3<R, F: Future<Output = Reply<R>>>(&self, call: impl Fn(S3Client) -> F) -> Reply<R> {
+    fn s3<R, F>(&self, call: impl Fn(S3Client) -> F) -> Reply<R>
+    where
+        F: Future<Output = Result<R, RemoteFailure>>,
+    {
+        let call = |s3| call(s3).err_into();
         self.runtime.block_on(self.gateways.persist(call))
+    }
+
+    /// Sends a request that must not be repeated.
+    fn s3_once<R, F>(&self, call: impl FnOnce(S3Client) -> F) -> Reply<R>
+    where
+        F: Future<Output = Result<R, RemoteFailure>>,
+    {
+        let call = |s3| call(s3).err_into();
+        self.runtime.block_on(self.gateways.once(call))
     }
 
     /// Its errors are plain text, so that no caller takes them for those of a gateway.
@@ -304,7 +319,7 @@ impl Bucket for Routes {
 
     fn put(&self, key: &str, headers: &HeaderMap, body: &Bytes) -> Reply<HeaderMap> {
         let put = async |s3: S3Client| s3.put(key, headers.clone(), vec![body.clone()]).await;
-        self.runtime.block_on(self.gateways.once(put))
+        self.s3_once(put)
     }
 
     fn create_upload(&self, key: &str, headers: &HeaderMap) -> Reply<String> {
@@ -327,7 +342,7 @@ impl Bucket for Routes {
     ) -> Reply<(HeaderMap, String)> {
         let headers = HeaderMap::new();
         let complete = async |s3: S3Client| s3.complete_upload(key, upload, etags, headers).await;
-        self.runtime.block_on(self.gateways.once(complete))
+        self.s3_once(complete)
     }
 
     fn abort_upload(&self, key: &str, upload: &str) -> Reply<()> {

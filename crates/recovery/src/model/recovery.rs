@@ -18,19 +18,14 @@ pub struct Recovery {
     /// The remaining retention time of unreferenced data; `null` unless the state is `kept`.
     pub kept_seconds: Option<u64>,
     /// Whether the nodes have yet to load some partitions.
-    #[serde(default)]
     pub loading: bool,
     /// The enclosures that must start, or be marked out, before partitions are loaded.
-    #[serde(default)]
     pub awaited: Vec<u32>,
     /// The reasons that nodes cannot load their partitions.
-    #[serde(default)]
     pub load_failures: Vec<String>,
     /// Whether lifecycle rules are paused, as after any restore but that of the latest state.
-    #[serde(default)]
     pub expiry_paused: bool,
     /// `null` unless the cluster is recovering, and has loaded its partitions.
-    #[serde(default)]
     pub verdict: Option<Verdict>,
 }
 
@@ -100,9 +95,6 @@ pub struct FinishRequest {
     /// Finishes although the verdict is not `complete`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub allow_lost_writes: bool,
-    /// The former name of `allow_lost_writes`.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub allow_lost_stubs: bool,
 }
 
 /// `POST /admin/v1/restore/newer`.
@@ -148,7 +140,6 @@ pub struct NewerBlob {
     /// The size on drives, including parity.
     pub stored: u64,
     /// Whether the drives know that its write was committed.
-    #[serde(default)]
     pub committed: bool,
     #[serde(skip)]
     pub(crate) partition: enfilade_placement::PartitionId,
@@ -160,10 +151,8 @@ pub struct GonePage {
     /// May be empty even if more pages follow.
     pub blobs: Vec<GoneBlob>,
     /// The versions whose remote copies are gone, and that have no readable local data.
-    #[serde(default)]
     pub versions: Vec<GoneVersion>,
     /// The number of versions that may be lost, but whose remote did not respond.
-    #[serde(default)]
     pub unchecked: u64,
     /// The cursor of the next page; `null` on the last page.
     #[schema(value_type = Option<Object>)]
@@ -185,7 +174,6 @@ pub struct GoneBlob {
     /// The key of the object, version or upload that owns the blob.
     pub key: String,
     /// The id of that version; `null` for a part of an upload.
-    #[serde(default)]
     pub version_id: Option<String>,
     /// The blob id: 32 hexadecimal digits.
     pub blob: String,

@@ -13,7 +13,6 @@ mod tests;
 mod trailer;
 
 use std::collections::BTreeMap;
-use std::marker::PhantomData;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -36,8 +35,7 @@ use crate::endpoint::key_prefix;
 use crate::error::printable;
 use crate::transport::{ACCEPT_MARKERS, Transport, exactly, retry_config};
 use crate::{
-    ByteStream, ClientError, Credentials, Endpoint, Location, Meter, Options, RemoteError,
-    RemoteFailure,
+    ByteStream, Credentials, Endpoint, Location, Meter, Options, RemoteError, RemoteFailure,
 };
 
 /// Some stores copy all parts before they complete an upload.
@@ -46,10 +44,8 @@ const COMPLETE_TIMEOUT: Duration = Duration::from_secs(600);
 const EMPTY_PAGES_MAX: usize = 10_000;
 
 /// The client of one bucket. Keys are relative to its prefix. Clones share the connections.
-///
-/// `E` is the error of its requests; see [`S3Client::detailed`].
 #[derive(Clone)]
-pub struct S3Client<E = RemoteError> {
+pub struct S3Client {
     pub(crate) credentials: Option<AwsCredentialProvider>,
     transport: Transport,
     location: String,
@@ -62,7 +58,6 @@ pub struct S3Client<E = RemoteError> {
     region: String,
     retries: usize,
     lacks_preconditions: Arc<AtomicBool>,
-    error: PhantomData<fn() -> E>,
 }
 
 impl S3Client {
@@ -94,7 +89,6 @@ impl S3Client {
             region: endpoint.s3_region().to_owned(),
             retries: retry_config().max_retries,
             lacks_preconditions: Arc::default(),
-            error: PhantomData,
         })
     }
 
@@ -106,26 +100,6 @@ impl S3Client {
             ..self.clone()
         }
     }
-}
-
-impl<E: ClientError> S3Client<E> {
-    /// The same client, but its errors hold the status and the code of the response.
-    #[must_use]
-    pub fn detailed(&self) -> S3Client<RemoteFailure> {
-        S3Client {
-            credentials: self.credentials.clone(),
-            transport: self.transport.clone(),
-            location: self.location.clone(),
-            url: self.url.clone(),
-            server: self.server.clone(),
-            bucket: self.bucket.clone(),
-            prefix: self.prefix.clone(),
-            region: self.region.clone(),
-            retries: self.retries,
-            lacks_preconditions: Arc::clone(&self.lacks_preconditions),
-            error: PhantomData,
-        }
-    }
 
     /// A flag for callers that have found that the store refuses conditional uploads. Clones share
     /// it, so that only one body is sent in vain.
@@ -134,7 +108,7 @@ impl<E: ClientError> S3Client<E> {
     }
 
     /// Creates the bucket in the client's region.
-    pub async fn create_bucket(&self) -> Result<(), E> {
+    pub async fn create_bucket(&self) -> Result<(), RemoteFailure> {
         let mut request = Request::bucket(self, "create").method(Method::PUT);
         if self.region != "us-east-1" {
             let xml = format!(
@@ -148,19 +122,19 @@ impl<E: ClientError> S3Client<E> {
     }
 
     /// Deletes the bucket, which must be empty.
-    pub async fn delete_bucket(&self) -> Result<(), E> {
+    pub async fn delete_bucket(&self) -> Result<(), RemoteFailure> {
         let request = Request::bucket(self, "delete").method(Method::DELETE);
         request.finish().await.map(drop)
     }
 
-    fn listing(&self, below: &str) -> Request<'_, E> {
+    fn listing(&self, below: &str) -> Request<'_> {
         Request::bucket(self, "list")
             .query("encoding-type", "url")
             .query("prefix", format!("{}{below}", self.prefix).as_str())
     }
 
     /// Checks, without a write, that the bucket can be listed.
-    pub async fn probe(&self) -> Result<(), E> {
+    pub async fn probe(&self) -> Result<(), RemoteFailure> {
         let request = self
             .listing("")
             .query("list-type", "2")
@@ -169,7 +143,7 @@ impl<E: ClientError> S3Client<E> {
     }
 
     /// Lists the current objects after the cursor. The folder object of the prefix is left out.
-    pub async fn list(&self, after: Option<&Cursor>) -> Result<Page, E> {
+    pub async fn list(&self, after: Option<&Cursor>) -> Result<Page, RemoteFailure> {
         let start = after.map(|cursor| cursor.markers(&self.prefix).0);
         let mut token: Option<String> = None;
         for _ in 0..EMPTY_PAGES_MAX {
@@ -200,12 +174,12 @@ impl<E: ClientError> S3Client<E> {
     }
 
     /// Lists the versions and delete markers after the cursor. A key may span pages.
-    pub async fn list_versions(&self, after: Option<&Cursor>) -> Result<Page, E> {
+    pub async fn list_versions(&self, after: Option<&Cursor>) -> Result<Page, RemoteFailure> {
         self.versions_below("", after).await
     }
 
     /// Lists the versions and delete markers of one key, newest first.
-    pub async fn versions_of(&self, key: &str) -> Result<Vec<Entry>, E> {
+    pub async fn versions_of(&self, key: &str) -> Result<Vec<Entry>, RemoteFailure> {
         let mut entries = Vec::new();
         let mut after = None;
         loop {
@@ -219,7 +193,11 @@ impl<E: ClientError> S3Client<E> {
     }
 
     /// As [`Self::list_versions`], for the keys that begin with `below`.
-    pub async fn versions_below(&self, below: &str, after: Option<&Cursor>) -> Result<Page, E> {
+    pub async fn versions_below(
+        &self,
+        below: &str,
+        after: Option<&Cursor>,
+    ) -> Result<Page, RemoteFailure> {
         let (key, version) = after.map(|cursor| cursor.markers(&self.prefix)).unzip();
         let request = self.listing(below).query("versions", "");
         let request = request.query("key-marker", key.as_deref());
@@ -241,18 +219,17 @@ impl<E: ClientError> S3Client<E> {
     }
 
     /// Whether versioning is enabled or suspended. A store without versioning gives `false`.
-    pub async fn is_versioned(&self) -> Result<bool, E> {
-        let client = self.detailed();
-        let request = Request::bucket(&client, "read the versioning of").query("versioning", "");
+    pub async fn is_versioned(&self) -> Result<bool, RemoteFailure> {
+        let request = Request::bucket(self, "read the versioning of").query("versioning", "");
         match request.xml(&["VersioningConfiguration"]).await {
             Ok((_, root)) => Ok(matches!(root.get("Status"), Some("Enabled" | "Suspended"))),
             Err(error) if error.has_status(StatusCode::NOT_IMPLEMENTED) => Ok(false),
-            Err(error) => Err(E::of(error)),
+            Err(error) => Err(error),
         }
     }
 
     /// Returns the headers of an object.
-    pub async fn head(&self, key: &str, version: Option<&str>) -> Result<HeaderMap, E> {
+    pub async fn head(&self, key: &str, version: Option<&str>) -> Result<HeaderMap, RemoteFailure> {
         let request = Request::object(self, Method::HEAD, key);
         request.query("versionId", version).finish().await
     }
@@ -263,7 +240,7 @@ impl<E: ClientError> S3Client<E> {
         &self,
         key: &str,
         version: Option<&str>,
-    ) -> Result<HeaderMap, E> {
+    ) -> Result<HeaderMap, RemoteFailure> {
         let mut headers = HeaderMap::new();
         headers.insert(ACCEPT_MARKERS, HeaderValue::from_static("true"));
         let request = Request::object(self, Method::HEAD, key).headers(headers);
@@ -278,7 +255,7 @@ impl<E: ClientError> S3Client<E> {
         version: Option<&str>,
         range: Option<Range<u64>>,
         if_match: Option<&str>,
-    ) -> Result<(HeaderMap, ByteStream), E> {
+    ) -> Result<(HeaderMap, ByteStream), RemoteFailure> {
         if range.as_ref().is_some_and(Range::is_empty) {
             let headers = self.head(key, version).await?;
             return Ok((headers, futures::stream::empty().boxed()));
@@ -322,7 +299,11 @@ impl<E: ClientError> S3Client<E> {
     }
 
     /// Returns the tags of an object.
-    pub async fn tags(&self, key: &str, version: Option<&str>) -> Result<Vec<(String, String)>, E> {
+    pub async fn tags(
+        &self,
+        key: &str,
+        version: Option<&str>,
+    ) -> Result<Vec<(String, String)>, RemoteFailure> {
         let request = Request::object(self, Method::GET, key).query("tagging", "");
         let (_, root) = request
             .query("versionId", version)
@@ -342,7 +323,7 @@ impl<E: ClientError> S3Client<E> {
         key: &str,
         version: Option<&str>,
         tags: &[(String, String)],
-    ) -> Result<(), E> {
+    ) -> Result<(), RemoteFailure> {
         if tags.is_empty() {
             let request = Request::object(self, Method::DELETE, key).query("tagging", "");
             return request.query("versionId", version).finish().await.map(drop);
@@ -368,7 +349,7 @@ impl<E: ClientError> S3Client<E> {
         name: &str,
         xml: String,
         headers: HeaderMap,
-    ) -> Result<(), E> {
+    ) -> Result<(), RemoteFailure> {
         let request = Request::object(self, Method::PUT, key).query(name, "");
         let request = request.query("versionId", version).headers(headers);
         request
@@ -385,13 +366,17 @@ impl<E: ClientError> S3Client<E> {
         key: &str,
         headers: HeaderMap,
         body: Vec<Bytes>,
-    ) -> Result<HeaderMap, E> {
+    ) -> Result<HeaderMap, RemoteFailure> {
         let request = Request::object(self, Method::PUT, key).headers(headers);
         request.body(body).await.finish().await
     }
 
     /// Starts a multipart upload, and returns its id.
-    pub async fn create_upload(&self, key: &str, headers: HeaderMap) -> Result<String, E> {
+    pub async fn create_upload(
+        &self,
+        key: &str,
+        headers: HeaderMap,
+    ) -> Result<String, RemoteFailure> {
         let request = Request::object(self, Method::POST, key).query("uploads", "");
         let names = ["InitiateMultipartUploadResult"];
         let (_, root) = request.headers(headers).xml(&names).await?;
@@ -407,7 +392,7 @@ impl<E: ClientError> S3Client<E> {
         number: u32,
         headers: HeaderMap,
         body: Vec<Bytes>,
-    ) -> Result<HeaderMap, E> {
+    ) -> Result<HeaderMap, RemoteFailure> {
         let request = Request::object(self, Method::PUT, key)
             .query("partNumber", number.to_string().as_str())
             .query("uploadId", upload);
@@ -415,7 +400,11 @@ impl<E: ClientError> S3Client<E> {
     }
 
     /// The unquoted ETags of an upload's parts, by number.
-    pub async fn parts(&self, key: &str, upload: &str) -> Result<BTreeMap<u32, String>, E> {
+    pub async fn parts(
+        &self,
+        key: &str,
+        upload: &str,
+    ) -> Result<BTreeMap<u32, String>, RemoteFailure> {
         let mut parts = BTreeMap::new();
         let mut after: Option<String> = None;
         loop {
@@ -446,7 +435,7 @@ impl<E: ClientError> S3Client<E> {
         upload: &str,
         etags: &[String],
         headers: HeaderMap,
-    ) -> Result<(HeaderMap, String), E> {
+    ) -> Result<(HeaderMap, String), RemoteFailure> {
         let mut body = String::from("<CompleteMultipartUpload>");
         for (number, etag) in (1..).zip(etags) {
             let etag = escape(etag.trim_matches('"'));
@@ -464,7 +453,7 @@ impl<E: ClientError> S3Client<E> {
         upload: &str,
         body: String,
         headers: HeaderMap,
-    ) -> Result<(HeaderMap, String), E> {
+    ) -> Result<(HeaderMap, String), RemoteFailure> {
         let request = Request::object(self, Method::POST, key).query("uploadId", upload);
         let request = request.headers(headers).patience(COMPLETE_TIMEOUT);
         let request = request.body(vec![body.into()]).await;
@@ -474,11 +463,10 @@ impl<E: ClientError> S3Client<E> {
     }
 
     /// Aborts an upload; one that does not exist is no error.
-    pub async fn abort_upload(&self, key: &str, upload: &str) -> Result<(), E> {
-        let client = self.detailed();
-        let request = Request::object(&client, Method::DELETE, key).query("uploadId", upload);
+    pub async fn abort_upload(&self, key: &str, upload: &str) -> Result<(), RemoteFailure> {
+        let request = Request::object(self, Method::DELETE, key).query("uploadId", upload);
         match request.finish().await {
-            Err(error) if !error.is_not_found() => Err(E::of(error)),
+            Err(error) if !error.is_not_found() => Err(error),
             _ => Ok(()),
         }
     }
@@ -489,7 +477,7 @@ impl<E: ClientError> S3Client<E> {
         key: &str,
         version: Option<&str>,
         headers: HeaderMap,
-    ) -> Result<HeaderMap, E> {
+    ) -> Result<HeaderMap, RemoteFailure> {
         let request = Request::object(self, Method::DELETE, key).query("versionId", version);
         request.headers(headers).finish().await
     }

@@ -22,7 +22,7 @@ use super::S3Client;
 use crate::error::{printable, root_cause};
 use crate::transport::{RESPONSE_MAX, Reply, TIMEOUT, collect, retry_config};
 use crate::xml::Element;
-use crate::{ByteStream, ClientError, RemoteError, RemoteFailure};
+use crate::{ByteStream, RemoteError, RemoteFailure};
 
 const QUERY: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'-')
@@ -34,9 +34,9 @@ pub(crate) const PATH: &AsciiSet = &QUERY.remove(b'/');
 /// The longest document of a subresource. It has room for 1,000 lifecycle rules of 1 KiB.
 const SUBRESOURCE_MAX: usize = 1 << 20;
 
-impl<E: ClientError> S3Client<E> {
+impl S3Client {
     /// Reads an XML subresource of the bucket, such as `object-lock`.
-    pub async fn bucket_subresource(&self, name: &str) -> Result<Bytes, E> {
+    pub async fn bucket_subresource(&self, name: &str) -> Result<Bytes, RemoteFailure> {
         let request = Request::bucket(self, &format!("read the {name} configuration of"));
         request.query(name, "").document().await
     }
@@ -47,7 +47,7 @@ impl<E: ClientError> S3Client<E> {
         key: &str,
         version: Option<&str>,
         name: &str,
-    ) -> Result<Bytes, E> {
+    ) -> Result<Bytes, RemoteFailure> {
         let request = Request::object(self, Method::GET, key).query(name, "");
         request.query("versionId", version).document().await
     }
@@ -59,7 +59,7 @@ impl<E: ClientError> S3Client<E> {
         key: &str,
         version: Option<&str>,
         number: u16,
-    ) -> Result<HeaderMap, E> {
+    ) -> Result<HeaderMap, RemoteFailure> {
         let request = Request::object(self, Method::HEAD, key);
         let request = request.query("partNumber", number.to_string().as_str());
         request.query("versionId", version).finish().await
@@ -70,7 +70,7 @@ impl<E: ClientError> S3Client<E> {
         &self,
         key: &str,
         version: Option<&str>,
-    ) -> Result<HeaderMap, E> {
+    ) -> Result<HeaderMap, RemoteFailure> {
         let mut headers = HeaderMap::new();
         headers.insert("x-amz-checksum-mode", HeaderValue::from_static("ENABLED"));
         let request = Request::object(self, Method::HEAD, key).headers(headers);
@@ -83,7 +83,7 @@ impl<E: ClientError> S3Client<E> {
         &self,
         key: &str,
         version: Option<&str>,
-    ) -> Result<Option<bool>, E> {
+    ) -> Result<Option<bool>, RemoteFailure> {
         let request = Request::object(self, Method::GET, key).query("annotation", "");
         let request = request.query("max-annotation-results", "1");
         let (head, body) = request
@@ -101,8 +101,8 @@ impl<E: ClientError> S3Client<E> {
     }
 }
 
-pub(super) struct Request<'a, E> {
-    client: &'a S3Client<E>,
+pub(super) struct Request<'a> {
+    client: &'a S3Client,
     method: Method,
     /// The operation and its object, for errors.
     subject: String,
@@ -113,8 +113,8 @@ pub(super) struct Request<'a, E> {
     patience: Duration,
 }
 
-impl<'a, E: ClientError> Request<'a, E> {
-    pub(super) fn bucket(client: &'a S3Client<E>, operation: &str) -> Self {
+impl<'a> Request<'a> {
+    pub(super) fn bucket(client: &'a S3Client, operation: &str) -> Self {
         // A bucket that is addressed by its host name needs a path.
         let has_path = client.url.matches('/').count() > 2;
         Self {
@@ -130,7 +130,7 @@ impl<'a, E: ClientError> Request<'a, E> {
     }
 
     /// A request for a path of the server; `None` without an explicit endpoint.
-    pub(super) fn server(client: &'a S3Client<E>, operation: &str, path: &str) -> Option<Self> {
+    pub(super) fn server(client: &'a S3Client, operation: &str, path: &str) -> Option<Self> {
         let server = client.server.as_ref()?;
         Some(Self {
             subject: format!("cannot {operation} {server}"),
@@ -139,7 +139,7 @@ impl<'a, E: ClientError> Request<'a, E> {
         })
     }
 
-    pub(super) fn object(client: &'a S3Client<E>, method: Method, key: &str) -> Self {
+    pub(super) fn object(client: &'a S3Client, method: Method, key: &str) -> Self {
         let full = format!("{}{key}", client.prefix);
         Self {
             subject: format!("cannot {method} {}/{}", client.location, printable(key)),
@@ -188,17 +188,17 @@ impl<'a, E: ClientError> Request<'a, E> {
         self
     }
 
-    pub(super) async fn send(&self) -> Result<Response<ByteStream>, E> {
+    pub(super) async fn send(&self) -> Result<Response<ByteStream>, RemoteFailure> {
         self.retry(|| self.attempt()).await
     }
 
     /// Sends the request and returns the headers of the response.
-    pub(super) async fn finish(self) -> Result<HeaderMap, E> {
+    pub(super) async fn finish(self) -> Result<HeaderMap, RemoteFailure> {
         Ok(self.send().await?.into_parts().0.headers)
     }
 
     /// Sends the request and returns a short body.
-    pub(super) async fn document(self) -> Result<Bytes, E> {
+    pub(super) async fn document(self) -> Result<Bytes, RemoteFailure> {
         self.retry(|| async {
             Ok(collect(self.attempt().await?.into_body(), SUBRESOURCE_MAX).await?)
         })
@@ -206,7 +206,7 @@ impl<'a, E: ClientError> Request<'a, E> {
     }
 
     /// Sends the request and parses a response whose root element has one of the `names`.
-    pub(super) async fn xml(self, names: &[&str]) -> Result<(HeaderMap, Element), E> {
+    pub(super) async fn xml(self, names: &[&str]) -> Result<(HeaderMap, Element), RemoteFailure> {
         self.retry(|| async {
             let (head, body) = self.attempt().await?.into_parts();
             let body = collect(body, RESPONSE_MAX).await;
@@ -223,7 +223,7 @@ impl<'a, E: ClientError> Request<'a, E> {
         .await
     }
 
-    async fn retry<T, F>(&self, attempt: impl Fn() -> F) -> Result<T, E>
+    async fn retry<T, F>(&self, attempt: impl Fn() -> F) -> Result<T, RemoteFailure>
     where
         F: Future<Output = Result<T, RemoteFailure>>,
     {
@@ -239,7 +239,7 @@ impl<'a, E: ClientError> Request<'a, E> {
             backoff = backoff.mul_f64(config.backoff.base);
             result = attempt().await;
         }
-        result.map_err(|error| E::of(error.context(&self.subject)))
+        result.map_err(|error| error.context(&self.subject))
     }
 
     async fn attempt(&self) -> Result<Response<ByteStream>, RemoteFailure> {

@@ -3,11 +3,12 @@
 use super::S3Client;
 use super::listing::malformed;
 use super::request::Request;
-use crate::{ClientError, RemoteError};
+use crate::RemoteError;
+use crate::RemoteFailure;
 
-impl<E: ClientError> S3Client<E> {
+impl S3Client {
     /// The names of all buckets that the credentials see on the client's explicit endpoint.
-    pub async fn buckets(&self) -> Result<Vec<String>, E> {
+    pub async fn buckets(&self) -> Result<Vec<String>, RemoteFailure> {
         let request = Request::server(self, "list the buckets of", "");
         let text = "cannot list the buckets: give their server with --endpoint";
         let request = request.ok_or_else(|| RemoteError::Rejected(text.to_owned()))?;
@@ -26,7 +27,7 @@ impl<E: ClientError> S3Client<E> {
 
     /// The JSON in which MinIO's admin API gives the bucket's quota; `None` without an explicit
     /// endpoint.
-    pub async fn minio_quota(&self) -> Result<Option<bytes::Bytes>, E> {
+    pub async fn minio_quota(&self) -> Result<Option<bytes::Bytes>, RemoteFailure> {
         let path = "minio/admin/v3/get-bucket-quota";
         let Some(request) = Request::server(self, "read a quota of", path) else {
             return Ok(None);

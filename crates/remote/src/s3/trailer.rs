@@ -12,19 +12,19 @@ use quick_xml::escape::escape;
 use super::S3Client;
 use super::listing::malformed;
 use super::request::Request;
-use crate::ClientError;
+use crate::RemoteFailure;
 
 const TRAILER: &str = "x-amz-checksum-crc32";
 /// The chunk size of boto3.
 const CHUNK_LEN: usize = 1 << 20;
 
-impl<E: ClientError> S3Client<E> {
+impl S3Client {
     /// Starts a multipart upload whose parts have a CRC32, and returns its id.
     pub async fn create_crc32_upload(
         &self,
         key: &str,
         mut headers: HeaderMap,
-    ) -> Result<String, E> {
+    ) -> Result<String, RemoteFailure> {
         let algorithm = HeaderValue::from_static("CRC32");
         headers.insert("x-amz-checksum-algorithm", algorithm);
         self.create_upload(key, headers).await
@@ -38,7 +38,7 @@ impl<E: ClientError> S3Client<E> {
         number: u32,
         body: &[Bytes],
         crc32: &str,
-    ) -> Result<String, E> {
+    ) -> Result<String, RemoteFailure> {
         let len: usize = body.iter().map(Bytes::len).sum();
         let mut headers = HeaderMap::new();
         headers.insert("x-amz-decoded-content-length", len.into());
@@ -63,7 +63,7 @@ impl<E: ClientError> S3Client<E> {
         upload: &str,
         etags: &[String],
         crc32s: &[String],
-    ) -> Result<(), E> {
+    ) -> Result<(), RemoteFailure> {
         let mut body = String::from("<CompleteMultipartUpload>");
         for (number, (etag, crc32)) in (1..).zip(etags.iter().zip(crc32s)) {
             let etag = escape(etag.trim_matches('"'));

@@ -282,7 +282,7 @@ impl TierStore {
             // Azurite ignores the offset, and Azure includes it.
             let wanted = move |listed: &Listed| after.as_ref().is_none_or(|a| listed.name > *a);
             let all = tier.batches(objects);
-            Ok(all.try_filter(move |listed| future::ready(wanted(listed))))
+            Ok::<_, RemoteError>(all.try_filter(move |listed| future::ready(wanted(listed))))
         };
         let all = stream::once(start).try_flatten();
         all.map_err(move |error: RemoteError| match error {

@@ -12,7 +12,7 @@ use enfilade_crypto::keyring::Keyring;
 use enfilade_iam::{AccessKey, Caller, ROOT_ACCOUNT, User, directory, secret_context};
 use enfilade_meta::api::document::{DocumentEdit, DocumentKey};
 use enfilade_meta::api::memory::MemoryMetadata;
-use enfilade_meta::api::root::{Birth, RootCommand};
+use enfilade_meta::api::root::{BootstrapParams, RootCommand};
 use enfilade_meta::env::Env;
 use enfilade_meta::testing::pace;
 use enfilade_placement::{ClusterId, EnclosureId, Incarnation};
@@ -45,7 +45,7 @@ impl Fixture {
     async fn start() -> Self {
         pace();
         let (env, cluster) = (Env::real(), ClusterId::new(1));
-        let birth = Birth {
+        let birth = BootstrapParams {
             cluster,
             profile: "4+2".parse().unwrap(),
             volume_target: 1 << 40,

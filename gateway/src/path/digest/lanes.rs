@@ -35,9 +35,6 @@ const TURN_BLOCKS: usize = 512;
 /// A value that is kept alive until its piece has been hashed.
 pub type PieceGuard = Option<Arc<dyn Send + Sync>>;
 
-/// The former name of [`PieceGuard`].
-pub type Held = PieceGuard;
-
 /// The hashing threads and their queue of bodies.
 pub struct Lanes {
     shared: Arc<Shared>,
@@ -54,9 +51,6 @@ pub struct Md5Stream {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("failed to compute the body's MD5 digest")]
 pub struct DigestError;
-
-/// The former name of [`DigestError`].
-pub use DigestError as Lost;
 
 /// Counters for measuring lane utilization.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

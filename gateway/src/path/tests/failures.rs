@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use enfilade_meta::api::MetadataClient;
 use enfilade_meta::api::command::{Conditions, KeyOp, WriteRequest};
-use enfilade_meta::api::heartbeat::{DriveBeat, Heartbeat};
+use enfilade_meta::api::heartbeat::{DriveHeartbeat, Heartbeat};
 use enfilade_meta::api::record::{Content, Extent, Place};
 use enfilade_meta::api::root::RootCommand;
 use enfilade_meta::testing::eventually;
@@ -292,7 +292,12 @@ pub(super) async fn report_fill(cluster: &Cluster, percents: &[u64]) {
             cluster: root.cluster,
             incarnation: root.incarnation,
             enclosure: drive.enclosure,
-            drives: vec![DriveBeat::new(drive.id, drive.state, drive.capacity, used)],
+            drives: vec![DriveHeartbeat::new(
+                drive.id,
+                drive.state,
+                drive.capacity,
+                used,
+            )],
             shards: Vec::new(),
             leaves: false,
         };

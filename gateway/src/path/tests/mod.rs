@@ -22,7 +22,7 @@ use enfilade_meta::api::key::ObjectKey;
 use enfilade_meta::api::memory::MemoryMetadata;
 use enfilade_meta::api::query::BlobAt;
 use enfilade_meta::api::record::{Attributes, Blob, Content, Place};
-use enfilade_meta::api::root::{Addresses, Birth, RootCommand, RootReply};
+use enfilade_meta::api::root::{Addresses, BootstrapParams, RootCommand, RootReply};
 use enfilade_meta::call::{Answer, Call};
 use enfilade_meta::env::Env;
 use enfilade_meta::testing::{FaultyMetadata, pace};
@@ -65,7 +65,7 @@ impl Cluster {
         pace();
         let env = Env::seeded(7);
         let cluster = ClusterId::new(3);
-        let birth = Birth {
+        let birth = BootstrapParams {
             cluster,
             profile,
             volume_target: 1 << 40,

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use enfilade_meta::api::document::DocumentEdit;
 use enfilade_meta::api::memory::MemoryMetadata;
 use enfilade_meta::api::qos::QosPolicy;
-use enfilade_meta::api::root::{Birth, RootCommand};
+use enfilade_meta::api::root::{BootstrapParams, RootCommand};
 use enfilade_meta::testing::{FaultyMetadata, TestClock};
 use enfilade_placement::{ClusterId, EnclosureId, RequestId};
 use futures::{FutureExt, StreamExt, future, stream};
@@ -35,7 +35,7 @@ struct Fixture {
 impl Fixture {
     fn new(connections: usize) -> Self {
         let env = TestClock::at(0).env(1);
-        let birth = Birth {
+        let birth = BootstrapParams {
             cluster: ClusterId::new(3),
             profile: "2+1".parse().unwrap(),
             volume_target: 1 << 40,

@@ -458,7 +458,7 @@ impl Remotes {
                 owned.map(|owned| gauge.with_label_values(&name).set(owned.into()))
             }
             Ok((entry, Client::Bucket(client))) if entry.fault.lock().is_some() => {
-                client.probe().await
+                client.probe().await.map_err(RemoteError::from)
             }
             _ => return,
         };

@@ -23,6 +23,7 @@ use enfilade_meta::api::work::{RemoteUsage, WorkStatus};
 use enfilade_remote::s3::S3Client;
 use enfilade_remote::{Credentials, Endpoint, Location, Meter, Options, RemoteError, TierStore};
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 pub use self::clients::{OWNER_LEASE, Remotes};
 pub use self::ownership::{copy_key, identity, owner_of};
@@ -37,15 +38,14 @@ pub const DOCUMENT: &str = "remote";
 /// and the age of the oldest scheduled metadata backup (3 hours by default).
 pub const KEEP_DELETED_DEFAULT: Duration = Duration::from_secs(48 * 3600);
 
-/// The use of a remote.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+/// The use of a remote. A `bucket` is the target of replication or the source of an import.
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, ToSchema,
+)]
 #[serde(rename_all = "snake_case")]
 pub enum RemoteKind {
-    /// It holds copies of versions, in Enfilade's format.
     Tier,
-    /// An S3 bucket, as the target of replication or the source of an import.
     Bucket,
-    /// It receives event notifications.
     Webhook,
 }
 
@@ -77,7 +77,7 @@ pub enum Price {
     Retrieval,
     /// Bytes stored for 30 days.
     Storage,
-    /// Bytes of restored copies, kept online for 30 days. It requires level 4.
+    /// Bytes of restored copies, kept online for 30 days.
     Restored,
 }
 
@@ -115,14 +115,13 @@ pub struct Remote {
     /// The term of ownership. There is none if the cluster has owned the tier from its beginning.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     term: Option<u32>,
-    /// Its further settings. They require level 3.
+    /// Its further settings.
     #[serde(default, skip_serializing_if = "is_default")]
     pub options: Options,
-    /// The prices of a tier, in billionths of any currency. They require level 3.
+    /// The prices of a tier, in billionths of any currency.
     #[serde(default, skip_serializing_if = "is_default")]
     pub prices: BTreeMap<Price, u64>,
-    /// The whole URL of a webhook whose `endpoint` is abridged, sealed and in hexadecimal. It
-    /// requires level 3.
+    /// The whole URL of a webhook whose `endpoint` is abridged, sealed and in hexadecimal.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     sealed_url: Option<String>,
 }

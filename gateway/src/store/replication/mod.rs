@@ -91,7 +91,7 @@ pub(crate) enum Intent {
     Recheck = 4,
     VersionDeleted = 5,
     KeyDeleted = 6,
-    /// As [`Self::Compare`], without a change to the tags. Needs level 3.
+    /// As [`Self::Compare`], without a change to the tags.
     Verify = 7,
 }
 

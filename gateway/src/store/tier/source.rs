@@ -128,7 +128,7 @@ impl Original {
         let get = self
             .client
             .get(&self.key, version, Some(range), Some(&self.etag));
-        get.await
+        Ok(get.await?)
     }
 
     /// Requests the first part of a range.

@@ -16,7 +16,7 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 use super::keys::{KeyGrouper, SourceKey, VERSIONS_MAX};
 use super::protection::{self, Defaults};
 use super::version::{Source, classify};
-use super::{Parameters, settings};
+use super::{ImportOptions, settings};
 use crate::jobs::{
     self, DynHandler, Handler, JobError, JobSpec, MoveAction, Progress, READ_ONLY, TaskContext,
 };
@@ -40,7 +40,7 @@ pub(crate) fn handler(spec: &JobSpec) -> Option<Box<dyn DynHandler>> {
     };
     Some(Box::new(ImportJob {
         bucket: spec.bucket().filter(|_| !spec.is_dry_run()),
-        parameters: Parameters {
+        parameters: ImportOptions {
             source,
             skip_unreadable,
             accept_loss,
@@ -52,7 +52,7 @@ struct ImportJob {
     /// `None` in a dry run.
     bucket: Option<BucketId>,
     /// Outside a dry run, the bucket's document has the flags.
-    parameters: Parameters,
+    parameters: ImportOptions,
 }
 
 impl ImportJob {
@@ -63,7 +63,8 @@ impl ImportJob {
         if let Some(id) = self.bucket {
             let gone = "the bucket was deleted, or is no longer being imported";
             bucket = root.buckets.values().find(|one| one.id == id).cloned();
-            let stored = Parameters::of(&store.view.documents(), id).filter(|_| bucket.is_some());
+            let stored =
+                ImportOptions::of(&store.view.documents(), id).filter(|_| bucket.is_some());
             (parameters, _) = stored.ok_or_else(|| JobError::Failed(gone.to_owned()))?;
         }
         let source = open_source(
@@ -118,7 +119,7 @@ impl Handler for ImportJob {
             return Ok(());
         };
         store.view.refresh().await?;
-        let Some((_, revision)) = Parameters::of(&store.view.documents(), bucket) else {
+        let Some((_, revision)) = ImportOptions::of(&store.view.documents(), bucket) else {
             return Ok(());
         };
         let copy = copy_job(bucket, self.parameters.source);
@@ -256,7 +257,7 @@ impl KeyReport {
         report
     }
 
-    fn add_to(self, progress: &mut Progress, parameters: Parameters) {
+    fn add_to(self, progress: &mut Progress, parameters: ImportOptions) {
         progress.scanned += self.listed;
         progress.objects += self.objects;
         progress.bytes = progress.bytes.saturating_add(self.bytes);
@@ -280,7 +281,7 @@ struct Run<'a> {
     source: Source,
     /// The bucket that receives the records; `None` in a dry run.
     bucket: Option<Bucket>,
-    parameters: Parameters,
+    parameters: ImportOptions,
 }
 
 impl Run<'_> {

@@ -31,36 +31,19 @@ pub(crate) use self::job::handler;
 use crate::jobs::{self, JobError, JobSpec, READ_ONLY};
 use crate::store::owner::stored_owner;
 
-/// The options of an import.
+/// The parameters of an import. They are the body of the bucket's [`READ_ONLY`] document.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ImportOptions {
     /// The remote bucket.
     pub source: RemoteId,
     /// Whether the import finishes without the versions that it cannot read.
     pub skip_unreadable: bool,
-}
-
-/// The parameters of an import. They are the body of the bucket's [`READ_ONLY`] document.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-struct Parameters {
-    source: RemoteId,
-    skip_unreadable: bool,
     /// Whether the import finishes without the locks and the encryption that it cannot keep.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    accept_loss: bool,
+    pub accept_loss: bool,
 }
 
-impl From<ImportOptions> for Parameters {
-    fn from(options: ImportOptions) -> Self {
-        Self {
-            source: options.source,
-            skip_unreadable: options.skip_unreadable,
-            accept_loss: false,
-        }
-    }
-}
-
-impl Parameters {
+impl ImportOptions {
     /// The unfinished import of a bucket, with the revision of its document.
     fn of(documents: &Documents, bucket: BucketId) -> Option<(Self, u64)> {
         let Document { revision, body } = documents.get(&DocumentKey::bucket(bucket, READ_ONLY))?;
@@ -84,39 +67,10 @@ pub async fn start(
     name: &str,
     options: ImportOptions,
 ) -> Result<JobId, JobError> {
-    submit(metadata, env, documents, name, options.into()).await
-}
-
-/// Like [`start`], but the import gives up the locks and the encryption that it cannot keep,
-/// instead of failing.
-///
-/// # Errors
-/// As for [`start`].
-pub async fn start_accepting_loss(
-    metadata: &dyn MetadataClient,
-    env: &Env,
-    documents: &DocumentCache,
-    name: &str,
-    options: ImportOptions,
-) -> Result<JobId, JobError> {
-    let options = Parameters {
-        accept_loss: true,
-        ..options.into()
-    };
-    submit(metadata, env, documents, name, options).await
-}
-
-async fn submit(
-    metadata: &dyn MetadataClient,
-    env: &Env,
-    documents: &DocumentCache,
-    name: &str,
-    options: Parameters,
-) -> Result<JobId, JobError> {
     let mark = vec![(READ_ONLY.to_owned(), options.encode().into())];
     let id = create_bucket(metadata, env, name, mark).await?.id;
     let documents = documents.refresh().await?;
-    let revision = match Parameters::of(&documents, id) {
+    let revision = match ImportOptions::of(&documents, id) {
         Some((earlier, revision)) if earlier.source == options.source => revision,
         Some(_) => {
             return Err(JobError::Failed(format!(

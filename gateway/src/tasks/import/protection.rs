@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 
+use enfilade_remote::RemoteFailure;
 use bytes::Bytes;
 use enfilade_crypto::DataKey;
 use enfilade_meta::api::document::OBJECT_LOCK;
@@ -35,8 +36,8 @@ enum Subresource {
 impl Subresource {
     /// `sign` tells a document that sets something from an empty one, and from the listing or the
     /// object with which some servers answer a query that they do not know.
-    fn of(response: Result<Bytes, RemoteError>, sign: &str) -> Result<Self, JobError> {
-        match response {
+    fn of(response: Result<Bytes, RemoteFailure>, sign: &str) -> Result<Self, JobError> {
+        match response.map_err(RemoteError::from) {
             Ok(xml) if String::from_utf8_lossy(&xml).contains(sign) => Ok(Self::Present(xml)),
             Err(RemoteError::Denied(_)) => Ok(Self::Denied),
             Err(error @ RemoteError::Unavailable(_)) => Err(error.into()),

@@ -73,7 +73,6 @@ pub(crate) type Reading = Result<Option<Bytes>, RemoteFailure>;
 
 /// Reads all settings at once.
 pub(crate) async fn read(client: &S3Client) -> Vec<(Setting, Reading)> {
-    let client = &client.detailed();
     let requests = SUBRESOURCES.map(|(setting, name, signs)| async move {
         let reading = absent_or(client.bucket_subresource(name).await.map(Some));
         (

@@ -131,7 +131,7 @@ fn preconditions(seen: Option<&Replica>) -> HeaderMap {
 pub(super) struct Destination<'a> {
     store: &'a Store,
     pub(super) remote: RemoteId,
-    pub(super) client: S3Client<RemoteFailure>,
+    pub(super) client: S3Client,
     key: &'a str,
     /// The versions when they were first needed. A delivery looks for a version only before
     /// it writes that version.
@@ -142,7 +142,7 @@ impl<'a> Destination<'a> {
     pub(super) const fn new(
         store: &'a Store,
         remote: RemoteId,
-        client: S3Client<RemoteFailure>,
+        client: S3Client,
         key: &'a str,
     ) -> Self {
         Self {

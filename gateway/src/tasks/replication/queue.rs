@@ -90,7 +90,7 @@ impl Drainer {
             return Ok(());
         };
         let rules = rules_of(store, &bucket)?;
-        let client = store.remotes.bucket(self.0).await?.detailed();
+        let client = store.remotes.bucket(self.0).await?;
         let destination = Destination::new(store, self.0, client, key);
         let mut delivery = Delivery::new(task, &bucket, key, &remote, &rules, destination);
         delivery.run(intent, version, removal).await

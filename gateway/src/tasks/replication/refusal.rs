@@ -60,12 +60,9 @@ pub(super) fn lacks_feature(error: &RemoteFailure) -> bool {
     failure(error).is_some() || error.has_status(StatusCode::METHOD_NOT_ALLOWED)
 }
 
-/// Whether the store does not implement the preconditions of a write. Version 2 of Enfilade
-/// refuses them for replicas.
+/// Whether the store does not implement the preconditions of a write.
 pub(super) fn rejects_preconditions(error: &RemoteFailure) -> bool {
-    matches!(error.error, RemoteError::Rejected(_))
-        && (error.has_status(StatusCode::NOT_IMPLEMENTED)
-            || says(error, "cannot have preconditions"))
+    matches!(error.error, RemoteError::Rejected(_)) && error.has_status(StatusCode::NOT_IMPLEMENTED)
 }
 
 /// Whether the store denies a delete because of Object Lock.

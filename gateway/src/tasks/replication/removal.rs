@@ -1,6 +1,6 @@
 //! The delivery of permanent deletes.
 //!
-//! The record of a deleted version is gone when its message is delivered, so from cluster level 3
+//! The record of a deleted version is gone when its message is delivered, so
 //! the message says which write the version was.
 
 use enfilade_meta::api::extension::ReplicaOrigin;

@@ -1,6 +1,6 @@
 //! The order of changes to the tags of a version across sites.
 //!
-//! From level 3, a change is dated by the site that a client sent it to, and the date travels with
+//! A change is dated by the site that a client sent it to, and the date travels with
 //! the tags. Undated tags count as time 0. The greater pair of time and tags wins at every site.
 
 use enfilade_meta::api::record::ObjectRecord;

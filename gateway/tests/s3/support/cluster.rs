@@ -11,7 +11,7 @@ use enfilade_meta::api::MetadataClient;
 use enfilade_meta::api::document::{DocumentEdit, DocumentKey};
 use enfilade_meta::api::level::Level;
 use enfilade_meta::api::memory::MemoryMetadata;
-use enfilade_meta::api::root::{Addresses, Birth, RootCommand};
+use enfilade_meta::api::root::{Addresses, BootstrapParams, RootCommand};
 use enfilade_meta::api::work::JobId;
 use enfilade_meta::env::Env;
 use enfilade_meta::testing::{FaultyMetadata, check, pace, until};
@@ -69,7 +69,7 @@ impl Cluster {
         pace();
         let env = Env::real();
         let profile: Profile = "4+2".parse().unwrap();
-        let birth = Birth {
+        let birth = BootstrapParams {
             cluster,
             profile,
             volume_target: 1 << 40,

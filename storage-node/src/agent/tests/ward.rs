@@ -10,7 +10,7 @@ use enfilade_meta::api::key::ObjectKey;
 use enfilade_meta::api::memory::MemoryMetadata;
 use enfilade_meta::api::record::{Attributes, Blob, Extent, Layout, Place};
 use enfilade_meta::api::root::{
-    Addresses, Birth, Bucket, LedgerRange, LedgerRow, RootCommand, RootReply,
+    Addresses, BootstrapParams, Bucket, LedgerRange, LedgerRow, RootCommand, RootReply,
 };
 use enfilade_meta::testing::{pace, until};
 use enfilade_placement::ChainId;
@@ -60,7 +60,7 @@ pub(super) fn settings() -> Settings {
 
 impl Ward {
     pub(super) async fn new() -> Self {
-        let birth = Birth {
+        let birth = BootstrapParams {
             cluster: CLUSTER,
             profile: profile(),
             volume_target: 1 << 40,

@@ -1,10 +1,10 @@
+use enfilade_meta::env::Env;
+use enfilade_meta::rows::{RowWrite, Table};
 use enfilade_placement::PartitionId;
 use tempfile::TempDir;
 
 use super::*;
-use crate::env::Env;
 use crate::raft::store::{RowRange, StateStore};
-use crate::rows::{RowWrite, Table};
 
 const GROUP: PartitionId = PartitionId::new(1);
 const ROWS: u64 = 2_000;
@@ -128,7 +128,7 @@ fn the_rows_of_a_partition_that_left_are_compacted_with_or_without_a_restart() {
 #[test]
 fn a_probe_gives_up_at_a_long_run_of_tombstones() {
     use crate::raft::rocks::rows::RocksRows;
-    use crate::rows::Rows as _;
+    use enfilade_meta::rows::Rows as _;
 
     let dir = TempDir::new().unwrap();
     let rocks = open(&dir);

@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use enfilade_meta::api::class::ClassCatalog;
+use enfilade_meta::api::root::RootView;
 use enfilade_placement::liveness::avalanche_limit;
 use enfilade_placement::plan::Wait;
 use enfilade_placement::{
@@ -11,8 +13,6 @@ use enfilade_placement::{
 };
 
 use super::MoveContext;
-use crate::api::class::ClassCatalog;
-use crate::api::root::RootView;
 use crate::metrics::metrics;
 
 /// The inputs of a plan other than the volumes.

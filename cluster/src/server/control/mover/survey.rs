@@ -8,6 +8,7 @@ use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use enfilade_meta::api::outlook::MoveForecast;
 use enfilade_placement::choose::Fill;
 use enfilade_placement::coverage::Coverage;
 use enfilade_placement::liveness::largest_loss;
@@ -18,7 +19,6 @@ use parking_lot::Mutex;
 
 use super::MoveContext;
 use super::basis::PlanBasis;
-use crate::api::outlook::MoveForecast;
 use crate::metrics::metrics;
 use crate::server::control::openings;
 use crate::server::reports::heartbeats::VolumeSizes;
@@ -73,7 +73,7 @@ impl SurveyInput {
     pub(super) fn new(
         scene: &MoveContext<'_>,
         basis: PlanBasis,
-        goes_on: impl Fn(&crate::api::moves::Intent) -> bool,
+        goes_on: impl Fn(&enfilade_meta::api::moves::Intent) -> bool,
     ) -> Self {
         let view = scene.view;
         let (open, sizes) = (view.volumes.values(), VolumeSizes::new(scene.beats));

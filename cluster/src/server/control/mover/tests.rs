@@ -1,17 +1,17 @@
 //! Moves as the root leader begins them, against a root state machine in memory; its nodes make
 //! every shard at once.
 
+use enfilade_meta::api::MetadataClient;
+use enfilade_meta::api::memory::MemoryMetadata;
+use enfilade_meta::api::moves::{Flip, Subject};
+use enfilade_meta::api::root::{Addresses, BootstrapParams, RootOutcome, RootRefusal, RootReply};
+use enfilade_meta::env::Env;
 use enfilade_meta::testing::eventually;
 use enfilade_placement::{
     ChainId, ClusterId, EnclosureId, Epoch, Generation, Profile, RequestId, VolumeState,
 };
 
 use super::*;
-use crate::api::MetadataClient;
-use crate::api::memory::MemoryMetadata;
-use crate::api::moves::{Flip, Subject};
-use crate::api::root::{Addresses, Birth, RootOutcome, RootRefusal, RootReply};
-use crate::env::Env;
 
 const SHARD: u64 = 1 << 30;
 const DRIVES: u32 = 4;
@@ -45,7 +45,7 @@ fn pages(all: &[Volume]) -> Pages {
 
 impl Leader {
     async fn new(enclosures: u32, volumes: u32) -> Self {
-        let birth = Birth {
+        let birth = BootstrapParams {
             cluster: ClusterId::new(1),
             profile: Profile::new(4, 2).unwrap(),
             volume_target: SHARD,

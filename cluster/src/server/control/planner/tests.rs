@@ -1,15 +1,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use enfilade_meta::api::class::ClassCatalog;
+use enfilade_meta::api::heartbeat::{DriveHeartbeat, Heartbeat, ShardHeartbeat};
+use enfilade_meta::api::root::{RootCommand, RootView};
 use enfilade_placement::{
     Chain, ChainId, Drive, DriveId, DriveState, Enclosure, EnclosureId, EnclosureState, Epoch,
     Generation, Incarnation, Profile, Volume, VolumeId, VolumeState,
 };
 
 use super::{LatestHeartbeats, VolumeContext, drive_changes, plan};
-use crate::api::class::ClassCatalog;
-use crate::api::heartbeat::{DriveBeat, Heartbeat, ShardBeat};
-use crate::api::root::{RootCommand, RootView};
 
 fn standard() -> ClassCatalog {
     ClassCatalog::from_parts(Profile::new(4, 2).unwrap(), [], [])
@@ -72,10 +72,10 @@ fn with_volume(view: &mut RootView, id: u64, state: VolumeState) -> VolumeId {
     id
 }
 
-fn beats(shard: Option<ShardBeat>) -> LatestHeartbeats {
+fn beats(shard: Option<ShardHeartbeat>) -> LatestHeartbeats {
     let beat = |number: u32| {
         let id = DriveId::new(u128::from(number));
-        let drive = DriveBeat::new(id, DriveState::Healthy, 1 << 40, 0);
+        let drive = DriveHeartbeat::new(id, DriveState::Healthy, 1 << 40, 0);
         let beat = Heartbeat {
             cluster: RootView::default().cluster,
             incarnation: Incarnation::new(1),
@@ -214,7 +214,7 @@ fn a_volume_is_sealed_when_full_or_suspended_for_long_or_missing_a_failed_drive(
     let (epoch, member) = (Epoch::FIRST, 1);
     let volume = with_volume(&mut view, 7, VolumeState::Open);
     let seal = RootCommand::SealVolume { volume, epoch };
-    let full = ShardBeat {
+    let full = ShardHeartbeat {
         volume,
         member,
         epoch,
@@ -235,7 +235,7 @@ fn a_volume_is_sealed_when_full_or_suspended_for_long_or_missing_a_failed_drive(
 fn a_member_that_fenced_keeps_its_volume_from_being_resumed() {
     let mut view = view();
     let volume = with_volume(&mut view, 7, VolumeState::Suspended);
-    let fenced = ShardBeat {
+    let fenced = ShardHeartbeat {
         volume,
         member: 0,
         epoch: Epoch::new(2),
@@ -354,7 +354,7 @@ fn a_volume_waits_for_a_drive_that_is_gone_and_not_for_one_that_was_given_up() {
 #[test]
 fn what_is_to_be_emptied_gets_no_new_volumes() {
     let mut view = view();
-    let leaves = crate::api::moves::Subject::Drive(DriveId::new(3));
+    let leaves = enfilade_meta::api::moves::Subject::Drive(DriveId::new(3));
     view.moves.drains.insert(leaves);
     let (beats, suspended) = (beats(None), BTreeMap::new());
     let situation = VolumeContext {
@@ -517,10 +517,10 @@ fn a_class_is_full_exactly_when_lack_of_space_would_weaken_a_new_volume() {
                 drive.state = state;
                 let percent = if state == DriveState::Full { 10 } else { 91 };
                 let used = drive.capacity / 100 * percent;
-                reports.push(crate::api::heartbeat::DriveReport {
+                reports.push(enfilade_meta::api::heartbeat::DriveReport {
                     enclosure: drive.enclosure,
                     age: Duration::ZERO,
-                    beat: DriveBeat::new(drive.id, state, drive.capacity, used),
+                    beat: DriveHeartbeat::new(drive.id, state, drive.capacity, used),
                 });
             }
             beats.values_mut().for_each(|(_, beat)| beat.drives.clear());
@@ -530,7 +530,7 @@ fn a_class_is_full_exactly_when_lack_of_space_would_weaken_a_new_volume() {
             let commands = plan_with(&view, &beats, &[], &[]);
             assert_eq!(commands.is_empty(), is_full, "{case}: {commands:?}");
             assert!(opened(&commands).iter().all(|one| !one.contains(&None)));
-            let reported = crate::api::space::is_full(&view, &reports);
+            let reported = enfilade_meta::api::space::is_full(&view, &reports);
             assert_eq!(reported, is_full, "{case}");
         }
     }

@@ -1,10 +1,10 @@
 mod classes;
 
+use enfilade_meta::api::heartbeat::{Heartbeat, ShardHeartbeat};
+use enfilade_meta::api::root::AUTOMATIC_OPEN_VOLUMES;
 use enfilade_placement::{DriveState, Incarnation, PoolId, Profile, sample};
 
 use super::*;
-use crate::api::heartbeat::{Heartbeat, ShardHeartbeat};
-use crate::api::root::AUTOMATIC_OPEN_VOLUMES;
 
 const TARGET: u64 = 1000;
 

@@ -1,8 +1,8 @@
 //! Replicas that have gone back in time (PROTOCOLS 9).
 
 use super::*;
-use crate::server::read::report;
 use crate::server::tests::harness::put;
+use enfilade_meta::read::report;
 
 const ADVICE: &str = "enfilade meta restore --latest";
 

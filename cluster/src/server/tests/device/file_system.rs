@@ -8,14 +8,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use enfilade_meta::api::MetadataClient;
+use enfilade_meta::api::command::{KeyOp, Outcome, PartitionCommand};
+use enfilade_meta::api::error::MetadataError;
 use enfilade_meta::testing::{check, require, until};
 use enfilade_placement::{BlobId, BucketId};
 use futures::{StreamExt as _, stream};
 
 use super::object;
-use crate::api::MetadataClient;
-use crate::api::command::{KeyOp, Outcome, PartitionCommand};
-use crate::api::error::MetadataError;
 use crate::raft::database::ReopenMode;
 use crate::server::StartError;
 use crate::server::tests::harness::{Cluster, FIRST, bucket, delete, get, put};
@@ -84,7 +84,7 @@ fn long_key(number: u128) -> String {
 }
 
 /// Whether a write was accepted, or refused for lack of space. Retries it while it has to wait.
-async fn is_accepted(write: impl AsyncFn() -> crate::api::Result<Outcome>) -> bool {
+async fn is_accepted(write: impl AsyncFn() -> enfilade_meta::api::Result<Outcome>) -> bool {
     until("the write is answered", async || match write().await {
         Ok(outcome) => Ok(outcome.map(|_| true).unwrap()),
         Err(MetadataError::Full(_)) => Ok(false),

@@ -33,13 +33,11 @@ pub(super) async fn start(
     let options = ImportOptions {
         source,
         skip_unreadable: request.skip_unreadable,
+        accept_loss: request.accept_loss,
     };
     let (metadata, documents) = (&*cluster.metadata, cluster.admin.documents()?);
     let env = Env::real();
-    let id = match request.accept_loss {
-        true => import::start_accepting_loss(metadata, &env, documents, &name, options).await?,
-        false => import::start(metadata, &env, documents, &name, options).await?,
-    };
+    let id = import::start(metadata, &env, documents, &name, options).await?;
     Ok(Json(jobs::describe(&cluster, id).await?))
 }
 

@@ -263,10 +263,8 @@ async fn changes(
     parts: Parts,
     Json(request): Json<NasRequest>,
 ) -> Reply<NasChanges> {
-    let (registry, volume) = Registry::of_caller(&cluster, &name, &parts, request.volume).await?;
+    let (registry, _) = Registry::of_caller(&cluster, &name, &parts, request.volume).await?;
     audit::omit(&parts);
-    // Servers of former releases report their presence in no other way.
-    cluster.admin.record_contact(&volume, false, None);
     let (work, queue) = (cluster.metadata.work(), Queue::Changes(request.volume));
     acknowledge(&cluster, queue, &request.acknowledge).await?;
     let (mut keys, mut positions) = (BTreeSet::new(), Vec::new());

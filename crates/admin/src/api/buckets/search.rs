@@ -21,7 +21,7 @@ use crate::api::extract::{Cluster, Json};
 use crate::api::routes::Starting;
 use crate::api::table::Access::Authenticated;
 use crate::api::table::{Route, post};
-use crate::model::foreign::SearchPage;
+use crate::model::buckets::search::SearchPage;
 use crate::server::Client;
 
 pub(in crate::api) fn routes() -> Vec<Route> {

@@ -108,7 +108,7 @@ pub(super) fn raw_len(blob: &Blob, replicas: u64) -> u64 {
 }
 
 /// Visits the object versions after a position, each with its local blobs, for [`PAGE_TIME`].
-/// Returns the position to continue from; `None` at the end of the bucket. Requires level 2.
+/// Returns the position to continue from; `None` at the end of the bucket.
 ///
 /// # Errors
 /// When the metadata service is unavailable.

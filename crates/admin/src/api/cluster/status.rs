@@ -54,7 +54,7 @@ pub(in crate::api) fn routes() -> Vec<Route> {
         ),
         get("/doctor", Read, doctor).about("Checks the hosts and the network (`doctor`)."),
         get("/capacity", Read, capacity)
-            .about("Returns a sample of the space for each day of the last year. Needs level 4."),
+            .about("Returns a sample of the space for each day of the last year."),
         get("/topology", Read, topology).about("Returns the chains, enclosures and drives."),
         get("/token", Write, token).about("Returns the cluster token (`cluster token`)."),
         post("/token/rotate", Write, rotate_token)

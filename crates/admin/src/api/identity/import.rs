@@ -22,7 +22,7 @@ use crate::api::table::Access::Write;
 use crate::api::table::{Route, post};
 use crate::model::identity::{IdentityChanges, ImportIdentities};
 
-/// The kind of [`Mark`] documents, which are named `KIND/NAME`. Requires level 4.
+/// The kind of [`Mark`] documents, which are named `KIND/NAME`.
 const MARK: &str = "imported";
 
 /// The kind of an access key in a mark's name.

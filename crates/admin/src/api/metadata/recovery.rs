@@ -159,7 +159,7 @@ async fn finish(cluster: Cluster, Json(request): Json<FinishRequest>) -> Reply<R
              meta restore status`",
         ));
     }
-    if view.is_recovering() && !request.allow_lost_writes && !request.allow_lost_stubs {
+    if view.is_recovering() && !request.allow_lost_writes {
         require_complete(&cluster, request.force).await?;
     }
     cluster.admin.record_copy().await.map_err(|error| {

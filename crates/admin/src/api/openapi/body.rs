@@ -20,9 +20,9 @@ use crate::api::error::AdminError;
 use crate::api::extract::{Cluster, Json, Param, RawBody};
 use crate::keyring::file::KeyFile;
 use crate::model::{
-    self, bucket_settings, classes, doctor, extents, foreign, identity, import, inline, jobs, join,
-    keyring, nas, qos, quotas, recovery, remotes, replication, subject, survey, tier_audit,
-    tier_moves, tiering, traffic,
+    self, bucket_settings, classes, doctor, extents, identity, import, inline, jobs, join, keyring,
+    nas, qos, quotas, recovery, remotes, replication, subject, survey, tier_audit, tier_moves,
+    tiering, traffic,
 };
 
 /// The named schemas of the description.
@@ -37,14 +37,12 @@ pub(in crate::api) trait Body {
     fn describe(schemas: &mut Schemas) -> Value;
 }
 
-/// Implements [`Body`] by a type's own schema, or by the one after `=>`. A blanket implementation
-/// would exclude lists and the types of other crates.
+/// Implements [`Body`] by a type's own schema. A blanket implementation would exclude lists.
 macro_rules! bodies {
-    ($($body:ty),* $(,)?) => { bodies! { $($body => $body),* } };
-    ($($body:ty => $schema:ty),* $(,)?) => {$(
+    ($($body:ty),* $(,)?) => {$(
         impl Body for $body {
             fn describe(schemas: &mut Schemas) -> Value {
-                reference::<$schema>(schemas)
+                reference::<$body>(schemas)
             }
         }
     )*};
@@ -57,7 +55,7 @@ bodies! {
     bucket_settings::SetBucket, classes::AddClass, classes::ClassInfo, classes::ClassList,
     classes::LabelledDrives, classes::SetClass, classes::SetLabel, classes::WidenClass,
     classes::Widening, doctor::Diagnosis,
-    extents::ExtentsRequest, extents::Page, foreign::SearchPage, identity::AddKey,
+    extents::ExtentsRequest, extents::Page, model::buckets::search::SearchPage, identity::AddKey,
     identity::AddOidcProvider, identity::AddPolicy, identity::AddRole, identity::AddUser,
     identity::ChangeMembers, identity::Explain, identity::Explanation, identity::Group,
     identity::IdentityChanges, identity::ImportIdentities,
@@ -89,12 +87,7 @@ bodies! {
     model::service::LocateDrive, model::service::StopVerdict,
     tiering::Watermarks, traffic::Traffic, KeyFile, Progress, RotateToken, SwitchTls,
     jobs::JobCosts, jobs::SetBudget,
-}
-
-bodies! {
-    Account => foreign::Account, Allowance => foreign::Allowance, jobs::Job => foreign::Job,
-    jobs::AsideEntry => foreign::AsideEntry,
-    SearchRequest => foreign::SearchRequest, Topology => foreign::Topology,
+    Account, Allowance, jobs::Job, jobs::AsideEntry, SearchRequest, Topology,
 }
 
 fn reference<T: ToSchema>(schemas: &mut Schemas) -> Value {

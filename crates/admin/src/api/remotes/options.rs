@@ -77,8 +77,7 @@ pub(super) fn describe(remote: &Remote) -> RemoteOptions {
         restore_speed: is_cloud.then_some(options.restore_speed),
         restore_days: is_cloud.then(|| options.restored_days()),
         read_back: (is_cloud || options.read_back).then_some(options.read_back),
-        // Released commands refuse an unknown member here.
-        show_offline: None,
+        show_offline: remote.archives().then_some(options.shows_offline),
         prices: remote.prices.iter().filter_map(price).collect(),
     }
 }

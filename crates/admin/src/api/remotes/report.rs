@@ -87,7 +87,6 @@ async fn describe(
         owner: is_tier.then(|| owner.clone()),
         error: checked.err().map(|error| error.to_string()),
         keep_deleted_seconds: is_tier.then_some(remote.keep_deleted_ms / 1000),
-        show_offline: remote.archives().then_some(remote.options.shows_offline),
         erase_days: (remote.is_cloud())
             .then(|| remote.options.erasure_days(&remote.endpoint.location)),
         copies: count(usage.copies.max(usage.sources)),

@@ -84,7 +84,7 @@ async fn sign(admin: &Arc<Admin>, credentials: &RootCredentials, target: &str) -
             target,
             body: b"",
         };
-        signer.exchange(message, true, &server).await.unwrap();
+        signer.exchange(message, &server).await.unwrap();
     }
     sent.into_inner().pop().unwrap()
 }

@@ -97,7 +97,7 @@ pub struct SetBucket {
 }
 
 impl SetBucket {
-    /// Whether it changes a setting that needs feature level 2.
+    /// Whether it changes the class or the compression.
     pub(crate) const fn changes_storage(&self) -> bool {
         self.class.is_some() || self.compression.is_some() || self.compress_encrypted.is_some()
     }
@@ -113,7 +113,7 @@ impl SetBucket {
     }
 }
 
-/// The settings of a bucket. Older servers send only `name` and `etag`.
+/// The settings of a bucket.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct BucketSettings {
     pub name: String,
@@ -121,26 +121,19 @@ pub struct BucketSettings {
     /// The storage class of writes that name none.
     #[serde(default = "standard")]
     pub class: String,
-    #[serde(default)]
     pub compression: BucketCompression,
     /// Whether encrypted objects are compressed too.
-    #[serde(default)]
     pub compress_encrypted: bool,
     /// The id of the job that converts the bucket, while it is running or paused.
-    #[serde(default)]
     pub conversion: Option<String>,
     /// Whether fields are extracted from its objects.
-    #[serde(default)]
     pub extract: bool,
     /// Whether extraction includes SSE-S3 and SSE-KMS objects.
-    #[serde(default)]
     pub extract_encrypted: bool,
     /// The id of the backfill, while it is running or paused.
-    #[serde(default)]
     pub extraction: Option<String>,
     /// The id of the job that removes the fields of encrypted objects, while it is running or
     /// paused.
-    #[serde(default)]
     pub field_removal: Option<String>,
 }
 

@@ -3,7 +3,6 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::model::foreign;
 use crate::model::jobs::Job;
 
 /// The body of `POST buckets/{name}/import`.
@@ -49,7 +48,6 @@ pub struct PassRequest {
 /// A pass that has started.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ImportPass {
-    #[schema(value_type = foreign::Job)]
     pub job: Job,
     /// The configurations of the source that the bucket does not get.
     pub not_kept: Vec<String>,

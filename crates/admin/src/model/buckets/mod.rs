@@ -4,4 +4,5 @@ pub mod bucket_settings;
 pub mod import;
 pub mod nas;
 pub mod replication;
+pub(crate) mod search;
 pub mod survey;

@@ -55,7 +55,6 @@ pub struct NasBackup {
     /// The milliseconds since it began; `null` if there is none, or the cluster is recovering.
     pub age_ms: Option<u64>,
     /// The Unix time, in milliseconds, by which data may be erased.
-    #[serde(default)]
     pub agreed_ms: u64,
 }
 
@@ -129,13 +128,10 @@ pub struct NasReport {
     /// Whether it stores its files in the bucket.
     pub attached: bool,
     /// Its last request; `null` if no process that responds has had one since it started.
-    #[serde(default)]
     pub contact: Option<NasContact>,
     /// Its last state; `null` if none is known.
-    #[serde(default)]
     pub state: Option<NasState>,
     /// The milliseconds since that arrived.
-    #[serde(default)]
     pub state_age_ms: Option<u64>,
 }
 

@@ -6,18 +6,14 @@ use enfilade_gateway::jobs::JobReport;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::model::foreign;
-
 /// `GET /admin/v1/replication`, and the same below a bucket.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct ReplicationStatus {
     pub rules: Vec<ReplicationRule>,
     pub destinations: Vec<Destination>,
     /// The backfills that have not ended.
-    #[schema(value_type = Vec<foreign::Job>)]
     pub backfills: Vec<JobReport>,
     /// The buckets that replicate to the same keys.
-    #[serde(default)]
     pub warnings: Vec<String>,
 }
 
@@ -47,7 +43,6 @@ pub struct Destination {
     pub replicated: u64,
     pub bytes: u64,
     /// The changes that were not needed; `notes` has the reasons.
-    #[serde(default)]
     pub skipped: u64,
     pub failed: u64,
     pub paused: bool,

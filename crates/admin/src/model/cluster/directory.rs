@@ -67,7 +67,7 @@ pub struct ProcessVersion {
     pub address: String,
     pub role: ProcessRole,
     pub enclosure: Option<u32>,
-    /// `null` if the process does not respond, or is older than 0.3.0.
+    /// `null` if the process does not respond.
     pub version: Option<String>,
     pub commit: Option<String>,
 }

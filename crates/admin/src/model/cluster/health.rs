@@ -1,4 +1,4 @@
-//! The findings of the status. Its `reasons`, `warnings` and `clients` derive from them.
+//! The findings of the status. Its `healthy` and `clients` derive from them.
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -28,7 +28,7 @@ pub struct HealthFinding {
 }
 
 impl HealthFinding {
-    /// Its entry in `reasons` or `warnings`.
+    /// The problem with its detail.
     pub fn text(&self) -> String {
         let detail = self.detail.as_deref().unwrap_or_default();
         format!("{}{detail}", self.problem)
@@ -70,18 +70,15 @@ impl std::fmt::Display for ClientService {
     }
 }
 
-/// Removes the details from a status in JSON, and derives its texts again. A former release has no
-/// findings, so its texts are removed whole.
+/// Removes the details from a status in JSON.
 pub fn remove_details(status: &mut Value) {
     let findings = status.get_mut("findings").and_then(Value::as_array_mut);
-    let mut texts = [Vec::new(), Vec::new()];
     for finding in findings.into_iter().flatten() {
         finding["detail"] = Value::Null;
-        texts[usize::from(finding["severity"] != "failure")].push(finding["problem"].clone());
     }
-    for (name, texts) in ["reasons", "warnings"].into_iter().zip(texts) {
-        if let Some(list) = status.get_mut(name) {
-            *list = texts.into();
-        }
+    // A gateway of 0.4.0 repeats the details in two lists.
+    if let Some(status) = status.as_object_mut() {
+        status.remove("reasons");
+        status.remove("warnings");
     }
 }

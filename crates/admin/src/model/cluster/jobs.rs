@@ -5,16 +5,12 @@ pub use enfilade_gateway::jobs::{AsideEntry, JobReport as Job};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::model::foreign;
-
 /// The charges of a job so far, or of the latest pass of a standing job.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
 pub struct JobCosts {
     /// What a dry run would expect for the versions that the job has moved.
-    #[schema(value_type = Option<foreign::Bill>)]
     pub estimated: Option<Bill>,
     /// The requests and bytes that the job has caused at cloud tiers, with retries.
-    #[schema(value_type = Option<foreign::Bill>)]
     pub actual: Option<Bill>,
     /// The job pauses before the sum of `once_micros` and `minimum_micros` would exceed this.
     pub budget_micros: Option<u64>,

@@ -42,7 +42,6 @@ pub struct JoinTokenInfo {
 pub struct IssuedJoinToken {
     pub token: String,
     /// Its name in `cluster token list`.
-    #[serde(default)]
     pub id: String,
     /// The admin port that a joining host contacts, `host:port`.
     pub address: String,
@@ -62,12 +61,8 @@ pub struct Admission {
     /// The replicas of the root group.
     pub metadata: Vec<MetaAddress>,
     pub chains: ChainMembers,
-    /// Empty from older releases, like the next field.
-    #[serde(default)]
     pub enclosures: Vec<Enclosure>,
-    #[serde(default)]
     pub drives: Vec<Drive>,
     /// The addresses of the host that the cluster was asked to probe and cannot reach.
-    #[serde(default)]
     pub unreachable: Vec<String>,
 }

@@ -36,10 +36,8 @@ pub struct KeyStatus {
     /// Whether the process that responded holds it.
     pub held_here: bool,
     /// Whether it was exported to a file, or imported from one.
-    #[serde(default)]
     pub exported: bool,
     /// Whether it is lost, and an operator has given it up.
-    #[serde(default)]
     pub abandoned: bool,
 }
 

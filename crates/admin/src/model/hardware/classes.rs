@@ -9,7 +9,6 @@ use enfilade_placement::intent::ClassIntent;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::model::foreign;
 use crate::model::jobs::Job;
 
 /// The storage classes and pools.
@@ -31,7 +30,6 @@ pub struct ClassInfo {
     pub overhead: f64,
     /// The label of its drives; `null` if it uses all drives.
     pub pool: Option<String>,
-    #[schema(value_type = foreign::Compression)]
     pub compression: Compression,
     pub intent: Intent,
     /// The number of enclosures whose loss every object of the class survives.
@@ -62,7 +60,6 @@ pub struct ClassInfo {
     /// Whether it was removed. It is listed while volumes that only it used hold data.
     pub removed: bool,
     /// Whether it stores the buckets that name no class. Clients see it as `STANDARD`.
-    #[serde(default)]
     pub default: bool,
 }
 
@@ -125,7 +122,6 @@ pub struct Widening {
     /// An upper bound on the object bytes that are written again.
     pub rewrite_bytes: u64,
     /// The conversion; `null` in a dry run.
-    #[schema(value_type = Option<foreign::Job>)]
     pub job: Option<Job>,
 }
 
@@ -188,10 +184,8 @@ pub struct ClassSuggestion {
     /// The raw bytes that the conversion would free, estimated from the mean size of objects.
     pub saved_bytes: u64,
     /// The object bytes that the drives hold with the present profile.
-    #[serde(default)]
     pub usable_bytes_before: u64,
     /// The same with the wider one.
-    #[serde(default)]
     pub usable_bytes_after: u64,
     /// The commands to run. For a class other than the default, they cover only its first buckets.
     pub commands: Vec<String>,
@@ -209,7 +203,6 @@ pub struct AddClass {
     pub survive_enclosures: Option<u8>,
     pub nines: Option<u8>,
     pub max_overhead: Option<f64>,
-    #[schema(value_type = Option<foreign::Compression>)]
     pub compression: Option<Compression>,
     /// Returns the class without adding it.
     pub dry_run: bool,
@@ -224,7 +217,6 @@ pub struct SetClass {
     pub max_overhead: Option<f64>,
     /// Drops the parts of the intent that the request does not give.
     pub clear_intent: bool,
-    #[schema(value_type = Option<foreign::Compression>)]
     pub compression: Option<Compression>,
 }
 

@@ -73,19 +73,14 @@ pub struct LocalReport {
     /// The probed ports that did not accept a connection.
     pub unreachable: Vec<UnreachablePort>,
     /// The last error of each remote that is failing for the process's gateway, by name.
-    #[serde(default)]
     pub remote_faults: BTreeMap<String, String>,
-    /// The host name; `None` from older releases.
-    #[serde(default)]
+    /// The host name.
     pub host: Option<String>,
-    /// `None` unless it was requested, and from older releases.
-    #[serde(default)]
+    /// `None` unless it was requested.
     pub examination: Option<Examination>,
     /// The configuration file of a node that is not supervised.
-    #[serde(default)]
     pub config: Option<String>,
     /// The data that the process keeps or serves without proof.
-    #[serde(default)]
     pub doubts: Vec<LocalDoubt>,
 }
 
@@ -109,17 +104,12 @@ pub struct LocalDrive {
     /// See [`Space::reclaimable`].
     pub reclaimable: u64,
     /// See [`Space::retained`].
-    #[serde(default)]
     pub retained: u64,
     /// The size of the metadata backups on the drive.
-    #[serde(default)]
     pub backups: u64,
-    /// The absolute path of the drive's folder; `None` if unknown, and from older releases.
-    #[serde(default)]
+    /// The absolute path of the drive's folder; `None` if unknown.
     pub folder: Option<String>,
-    #[serde(default)]
     pub hardware: Option<Device>,
-    #[serde(default)]
     pub health: Option<DeviceHealth>,
 }
 

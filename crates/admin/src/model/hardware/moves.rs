@@ -36,19 +36,14 @@ pub struct Moves {
     /// The drives and enclosures that are draining.
     pub drains: Vec<Drain>,
     /// The conditions that the remaining moves wait for.
-    #[serde(default)]
     pub waiting_for: Vec<String>,
     /// Why the `unplaced` shards fit on no drive, and the next step.
-    #[serde(default)]
     pub unplaced_cause: Option<String>,
     /// Shards that are vacant or on absent drives.
-    #[serde(default)]
     pub missing_shards: usize,
     /// The missing shards whose drives are not written off, and may return.
-    #[serde(default)]
     pub awaited_shards: usize,
     /// The missing shards that are not rebuilt until something changes, by cause.
-    #[serde(default)]
     pub blocked: Vec<Blocked>,
 }
 
@@ -186,7 +181,6 @@ pub struct Plan {
     /// Shards that must move but fit on no drive.
     pub unplaced: usize,
     /// Why shards or bytes do not fit, and the next step.
-    #[serde(default)]
     pub unplaced_cause: Option<String>,
     /// Volumes with too few readable shards to rebuild.
     pub unreadable: usize,
@@ -200,13 +194,10 @@ pub struct Plan {
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, ToSchema)]
 pub struct PlanSide {
     /// The object bytes of the default class that can still be written.
-    #[serde(default)]
     pub usable: u64,
     /// The free raw bytes that it cannot fill.
-    #[serde(default)]
     pub stranded: u64,
     /// The losses that every object survives.
-    #[serde(default)]
     pub survives: Option<super::classes::Survival>,
     /// Volumes with two members or more on one drive.
     pub drive_violations: usize,
@@ -241,13 +232,10 @@ pub struct Durability {
     /// Mean hours from a loss to the end of its rebuild.
     pub repair_hours: f64,
     /// The same for the loss of the largest enclosure alone.
-    #[serde(default)]
     pub enclosure_repair_hours: f64,
     /// The nines of the metadata; `nines` is never higher.
-    #[serde(default)]
     pub metadata_nines: Option<f64>,
     /// The factors that keep `nines` below the estimate for separate hardware.
-    #[serde(default)]
     pub limited_by: Vec<String>,
 }
 

@@ -74,10 +74,10 @@ pub struct AddKey {
     pub user: String,
     pub access_key: Option<String>,
     pub secret_key: Option<String>,
-    /// From when the key is refused, such as `2030-01-31T12:00:00Z`. Needs level 4.
+    /// From when the key is refused, such as `2030-01-31T12:00:00Z`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub expires: Option<String>,
-    /// The JSON text of a policy that must allow each request too. Needs level 4.
+    /// The JSON text of a policy that must allow each request too.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub policy: Option<String>,
 }
@@ -143,7 +143,6 @@ pub struct Policy {
     /// Its JSON text.
     pub document: String,
     /// Describes a denial or a grant that can never apply.
-    #[serde(default)]
     pub warning: Option<String>,
 }
 
@@ -245,7 +244,6 @@ pub struct OidcProvider {
     pub jwks: Option<String>,
     pub jwks_url: Option<String>,
     /// The roles of a sign-in to the console.
-    #[serde(default)]
     pub console_roles: Vec<String>,
     /// How the console sends its client secret; `null` if it follows discovery.
     pub console_auth: Option<ClientAuth>,
@@ -282,10 +280,10 @@ pub struct AddOidcProvider {
     /// The client secret of the first audience, if the provider requires one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub console_secret: Option<String>,
-    /// How the console sends that secret, whatever discovery says. Needs level 4.
+    /// How the console sends that secret, whatever discovery says.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub console_auth: Option<ClientAuth>,
-    /// The URL of an HTTP proxy for the provider's https addresses. Needs level 4.
+    /// The URL of an HTTP proxy for the provider's https addresses.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub proxy: Option<String>,
     #[serde(default)]

@@ -7,8 +7,6 @@ use enfilade_remote::{Credentials, RestoreSpeed};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::model::foreign;
-
 /// The settings of a remote. An update keeps those that are absent.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
@@ -21,14 +19,12 @@ pub struct RemoteSettings {
     pub region: Option<String>,
     /// The certificates to trust for the remote, in PEM.
     pub ca_pem: Option<String>,
-    #[schema(value_type = Option<foreign::Credentials>)]
     pub credentials: Option<Credentials>,
     pub keep_deleted_seconds: Option<u64>,
-    /// The age at which a pack on a cloud tier is rewritten for a single deleted member. It
-    /// requires level 4.
+    /// The age at which a pack on a cloud tier is rewritten for a single deleted member.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub erase_days: Option<u32>,
-    /// They require level 3.
+    ///
     #[serde(skip_serializing_if = "RemoteOptions::is_empty")]
     pub options: RemoteOptions,
 }
@@ -58,7 +54,7 @@ pub struct RemoteOptions {
     /// whether imports read its objects twice instead of trusting their ETags.
     pub read_back: Option<bool>,
     /// Whether S3 clients see `GLACIER` or `DEEP_ARCHIVE` instead of the name of an archive tier.
-    /// It requires level 4, and is the default of a new archive tier there.
+    /// It is the default of a new archive tier.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub show_offline: Option<bool>,
     /// Decimal numbers for `write`, `read` and `restore` (1,000 requests), `upload`, `download` and
@@ -87,7 +83,6 @@ pub struct Claim {
     #[serde(flatten)]
     pub tier: RemoteJson,
     /// The queued deletions that the claim discarded. Their copies stay on the tier.
-    #[serde(default)]
     pub discarded: u64,
 }
 
@@ -127,7 +122,6 @@ pub enum RemoteState {
 pub struct RemoteJson {
     pub id: String,
     pub name: String,
-    #[schema(value_type = foreign::RemoteKind)]
     pub kind: RemoteKind,
     pub url: String,
     pub endpoint: Option<String>,
@@ -145,11 +139,7 @@ pub struct RemoteJson {
     pub keep_deleted_seconds: Option<u64>,
     /// The age at which a pack is rewritten for a single deleted member: the setting, or else the
     /// minimum storage period if that is longer. Only for a cloud tier.
-    #[serde(default)]
     pub erase_days: Option<u32>,
-    /// Whether S3 clients see an offline class. Only for an archive tier.
-    #[serde(default)]
-    pub show_offline: Option<bool>,
     /// The copies on a tier, or the versions that still read from an imported bucket.
     pub copies: u64,
     /// The size of the copies.
@@ -162,9 +152,7 @@ pub struct RemoteJson {
     /// The entries in its queues.
     pub queued: u64,
     /// The settings that are in force.
-    #[serde(default)]
     pub options: RemoteOptions,
     /// How a tier verifies uploads: `read-back`, or the name of the provider's checksum.
-    #[serde(default)]
     pub verification: Option<String>,
 }

@@ -3,7 +3,6 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::model::foreign;
 use crate::model::jobs::Job;
 
 /// The body of `POST /tiers/{name}/audit`.
@@ -13,7 +12,7 @@ pub struct AuditRequest {
     /// Whether to check only lengths and manifests.
     #[serde(default)]
     pub quick: bool,
-    /// Whether to compare stored checksums, and download only a few chunks. It requires level 3.
+    /// Whether to compare stored checksums, and download only a few chunks.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub sample: bool,
     #[serde(default)]
@@ -24,10 +23,8 @@ pub struct AuditRequest {
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct Audit {
     /// Checks the copies that records refer to.
-    #[schema(value_type = foreign::Job)]
     pub copies: Job,
     /// Finds the objects on the tier that no record refers to.
-    #[schema(value_type = foreign::Job)]
     pub unreferenced: Job,
 }
 

@@ -4,13 +4,10 @@ use enfilade_gateway::jobs::MoveAction;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::model::foreign;
-
 /// The body of `POST /tier-moves`.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct TierMoveRequest {
-    #[schema(value_type = foreign::MoveAction)]
     pub action: MoveAction,
     pub bucket: String,
     /// A literal star is written `\*`; a bare one is refused.
@@ -28,7 +25,7 @@ pub struct TierMoveRequest {
     pub drop_remote: bool,
     #[serde(default)]
     pub dry_run: bool,
-    /// The job pauses before it would cost more, in millionths. It requires level 4.
+    /// The job pauses before it would cost more, in millionths.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub budget_micros: Option<u64>,
 }

@@ -3,7 +3,6 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::model::foreign;
 use crate::model::jobs::Job;
 
 /// The name of the cluster's own copy in a list of copies.
@@ -88,7 +87,6 @@ pub struct RulesChanged {
     /// Consequences that the operator may not expect.
     pub warnings: Vec<String>,
     /// The job, if one was requested.
-    #[schema(value_type = Option<foreign::Job>)]
     pub job: Option<Job>,
 }
 
@@ -138,7 +136,6 @@ pub struct ObjectCopies {
     pub state: String,
     pub restored_until: Option<String>,
     /// Whether only archives hold its data, so that a read needs a restore.
-    #[serde(default)]
     pub offline: bool,
     pub copies: Vec<ObjectCopy>,
     /// The copies that a rule or pin requires and that do not exist yet.

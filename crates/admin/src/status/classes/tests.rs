@@ -87,7 +87,7 @@ fn status(facts: &Facts) -> model::Status {
 fn a_class_that_loses_enclosures_misses_its_intent_and_then_takes_no_writes() {
     let mut facts = cluster(6, fast(&[1, 2, 3, 4]));
     let well = status(&facts);
-    assert!(well.reasons.is_empty() && well.warnings.is_empty());
+    assert!(well.failures().is_empty() && well.warnings().is_empty());
     let class = &well.classes[1];
     assert_eq!((class.drives, class.survives_enclosures), (4, 2));
     assert_eq!(class.usable_bytes / (sample::CAPACITY / 100), 190);
@@ -95,16 +95,16 @@ fn a_class_that_loses_enclosures_misses_its_intent_and_then_takes_no_writes() {
     let drained = Subject::Enclosure(EnclosureId::new(1));
     facts.view.moves.drains.insert(drained);
     let short = status(&facts);
-    assert!(short.reasons.is_empty() && short.classes[1].writable);
+    assert!(short.failures().is_empty() && short.classes[1].writable);
     let expected = "class FAST no longer meets its intent: profile 2+2 needs 1 more enclosure \
                     with drives labelled TLC, while 1 of its drives is out of service or being \
                     drained";
-    assert_eq!(short.warnings, [expected]);
+    assert_eq!(short.warnings(), [expected]);
 
     let lost = facts.view.topology.enclosures.get_mut(&EnclosureId::new(2));
     lost.unwrap().state = EnclosureState::Out;
     let expected = "class FAST cannot take writes: a write needs 3 drives, but it has 2 in service";
-    assert_eq!(status(&facts).reasons, [expected]);
+    assert_eq!(status(&facts).failures(), [expected]);
 }
 
 #[test]
@@ -113,8 +113,8 @@ fn volumes_that_are_badly_spread_or_outside_their_pool_are_reported() {
     store(&mut facts, TLC, "2+2", &[1, 2, 3, 5], true);
     let status = status(&facts);
     assert_eq!(status.classes[1].stored_bytes, 2 << 20);
-    let [spread, outside] = &status.warnings[..] else {
-        panic!("{:?}", status.warnings);
+    let [spread, outside] = &status.warnings()[..] else {
+        panic!("{:?}", status.warnings());
     };
     assert!(spread.contains("loss of only 1 enclosure"), "{spread}");
     assert!(
@@ -133,7 +133,7 @@ fn metadata_on_few_enclosures_bounds_the_protection() {
     assert_eq!(status.classes[1].survives_enclosures, 1);
     let notes = status.classes[1].notes.join("; ");
     assert!(notes.contains("until the cluster has added"), "{notes}");
-    let warning = &status.warnings[0];
+    let warning = &status.warnings()[0];
     assert!(
         warning.ends_with("needs 2 more enclosures with the metadata role"),
         "{warning}"

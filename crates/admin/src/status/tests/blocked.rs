@@ -35,7 +35,11 @@ fn assert_blocked(facts: &Facts, cause: BlockedCause, shards: u64, words: &str) 
     let blocked: Vec<_> = blocked.map(|one| (one.cause, one.shards)).collect();
     assert_eq!(blocked, [(cause, shards)]);
     let says_why = |reason: &String| reason.contains("not rebuilt") && reason.contains(words);
-    assert!(status.reasons.iter().any(says_why), "{:?}", status.reasons);
+    assert!(
+        status.failures().iter().any(says_why),
+        "{:?}",
+        status.failures()
+    );
 }
 
 #[test]
@@ -91,6 +95,6 @@ fn a_blocked_drain_is_a_warning() {
     moves.plan.unplaced = 1;
     let status = build(&facts, &[]);
     let words = "1 shard of draining drives cannot move: too few drives";
-    let warns = status.warnings.iter().any(|one| one.starts_with(words));
+    let warns = status.warnings().iter().any(|one| one.starts_with(words));
     assert!(warns && status.missing.blocked.is_empty(), "{status:?}");
 }

@@ -94,7 +94,7 @@ fn a_full_cluster_says_so_first_and_names_what_will_be_freed() {
     let status = build(&placed(950 * MIB, |id| id), &[]);
     assert!(status.full && !status.healthy);
     assert_eq!(status.space.unwrap().usable, 0);
-    let reason = &status.reasons[0];
+    let reason = &status.failures()[0];
     assert!(
         reason.contains("is full") && reason.contains("6.0 MiB of deleted"),
         "{reason}"
@@ -110,7 +110,11 @@ fn an_enclosure_that_went_down_full_is_named_once_the_others_have_space() {
         topology.drives.values_mut().last().unwrap().state = DriveState::Full;
         let status = build(&facts, &[]);
         assert!(status.full, "{status:?}");
-        assert!(status.reasons[0].contains(advice), "{:?}", status.reasons);
+        assert!(
+            status.failures()[0].contains(advice),
+            "{:?}",
+            status.failures()
+        );
     }
 }
 
@@ -118,14 +122,14 @@ fn an_enclosure_that_went_down_full_is_named_once_the_others_have_space() {
 fn a_shared_device_or_a_single_replica_limits_durability_without_being_a_fault() {
     let apart = build(&placed(0, |id| id), &[]);
     assert!(
-        apart.durability.nines > 10.0 && apart.warnings.is_empty(),
+        apart.durability.nines > 10.0 && apart.warnings().is_empty(),
         "{apart:?}"
     );
     let shared = build(&placed(0, |_| 1), &[]);
     // One device: 1 % of drives and 0.1 % of enclosures fail in a year.
     assert_eq!((shared.healthy, shared.durability.nines), (true, 1.96));
     assert!(
-        shared.warnings[0].contains("6 drives share 1 device"),
+        shared.warnings()[0].contains("6 drives share 1 device"),
         "{shared:?}"
     );
     let mut facts = placed(0, |id| id);
@@ -159,7 +163,7 @@ fn a_drive_that_its_node_does_not_report_is_not_healthy() {
     facts.unreported = UnreportedDrives::find(&facts.view.topology, &[first], &BTreeMap::new());
     let status = build(&facts, &[]);
     assert!(
-        status.reasons[0].contains("enclosure 5 does not report"),
+        status.failures()[0].contains("enclosure 5 does not report"),
         "{status:?}"
     );
     assert_eq!(
@@ -188,7 +192,7 @@ fn two_nodes_with_one_enclosure_number_are_named() {
     );
     assert_eq!(by_heartbeats.drives, BTreeSet::from([drive(6).id]));
     facts.unreported = by_heartbeats;
-    let reason = &build(&facts, &[]).reasons[0];
+    let reason = &build(&facts, &[]).failures()[0];
     assert!(
         reason.starts_with("two nodes share enclosure number 5"),
         "{reason}"

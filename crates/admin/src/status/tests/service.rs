@@ -59,7 +59,7 @@ fn every_fault_of_a_drive_fails_both_checks_and_names_its_bay() {
     faults.push(with_devices(0b101));
     for facts in faults {
         let place = "(enclosure 1 on jbof1, bay 7, serial S1)";
-        assert!(build(&facts, &[]).reasons[0].contains(place));
+        assert!(build(&facts, &[]).failures()[0].contains(place));
         assert!(failures(&facts).concat().contains(place));
     }
     let mut unreported = facts();
@@ -67,7 +67,7 @@ fn every_fault_of_a_drive_fails_both_checks_and_names_its_bay() {
     assert!(failures(&unreported).concat().contains("does not report"));
     let hot = with_devices(0b10);
     let status = build(&hot, &[]);
-    assert!(status.healthy && status.warnings[0].contains("temperature"));
+    assert!(status.healthy && status.warnings()[0].contains("temperature"));
     assert_eq!(failures(&hot), [""; 0]);
 }
 
@@ -76,7 +76,7 @@ fn too_few_drives_for_a_write_fail_both_checks() {
     let mut facts = facts();
     facts.view.topology.drives.retain(|id, _| id.get() <= 2);
     let status = super::super::build(&facts, &[]);
-    assert!(!status.healthy && status.reasons[0].contains("needs 5 drives"));
+    assert!(!status.healthy && status.failures()[0].contains("needs 5 drives"));
     assert_eq!(judge::cluster(&[], &[], &status).findings.len(), 1);
 }
 
@@ -164,7 +164,7 @@ fn corrupt_fragments_of_one_stripe_add_up_with_absent_members() {
         let classes = [all.whole, all.degraded, all.at_risk, all.unreadable];
         assert_eq!(classes.iter().sum::<usize>(), all.total);
         assert!(all.at_risk >= all.partly_unreadable, "{all:?}");
-        for lines in [status.reasons, failures(&facts)] {
+        for lines in [status.failures(), failures(&facts)] {
             let says = lines.iter().any(|one| one.contains("partly unreadable"));
             assert_eq!(says, expected.1 > 0, "{lines:?}");
         }

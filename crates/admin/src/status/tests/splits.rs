@@ -45,8 +45,8 @@ fn a_split_is_unhealthy_only_while_the_child_has_its_keys_and_no_leader() {
     let mut copying = handed_over(None);
     copying.groups.retain(|status| status.group != CHILD);
     for facts in [copying, handed_over(Some(1))] {
-        assert_eq!(build(&facts, &[]).reasons, [""; 0]);
+        assert_eq!(build(&facts, &[]).failures(), [""; 0]);
     }
     let status = build(&handed_over(None), &[]);
-    assert_eq!(status.reasons, ["partition 2 has no leader"]);
+    assert_eq!(status.failures(), ["partition 2 has no leader"]);
 }

@@ -45,7 +45,6 @@ impl fmt::Display for Proxy {
 }
 
 /// The connector that [`super::HttpsClient`] and the clients of remotes share.
-#[doc(hidden)]
 #[derive(Debug, Clone)]
 pub struct Route {
     /// Opens connections to the proxy or the service.
@@ -97,7 +96,6 @@ impl Service<Uri> for Route {
 }
 
 /// A connection, and whether its requests must carry their whole URL.
-#[doc(hidden)]
 pub struct Link(Socket, bool);
 
 impl Connection for Link {

@@ -1,4 +1,4 @@
-//! Checks of documents and extensions. They need a cluster at level 2.
+//! Checks of documents and extensions.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -299,7 +299,7 @@ pub(super) async fn dead_blobs_are_garbage_until_all_members_acked(subject: &Sub
     await_hint(subject, Vec::new()).await;
 }
 
-/// Waits until the root leader names exactly this garbage. Level 1 has no hints.
+/// Waits until the root leader names exactly this garbage.
 async fn await_hint(subject: &Subject, expected: DueGarbage) {
     let due = async || {
         let due = subject.client.due_garbage().await.unwrap();

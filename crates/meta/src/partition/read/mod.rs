@@ -380,7 +380,6 @@ pub fn garbage(
 
 /// As [`garbage`]. With a `retention`, blobs younger than the query's `spare` are also due, unless
 /// a read needs them. Migrated blobs wait for `grace_ms`, and the others for `deleted_ms` too.
-#[doc(hidden)]
 pub fn unread_garbage(
     rows: &dyn Rows,
     query: &GarbageQuery,

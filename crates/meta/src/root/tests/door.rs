@@ -1,4 +1,4 @@
-//! Birth, repeats, deadlines.
+//! BootstrapParams, repeats, deadlines.
 
 use enfilade_placement::{ClusterId, Epoch, PartitionId};
 

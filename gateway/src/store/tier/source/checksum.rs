@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 
+use enfilade_remote::RemoteFailure;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use enfilade_digest::crc::{CrcAlgorithm, Digest};
@@ -200,8 +201,8 @@ fn header<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
 }
 
 /// `None` if the source refuses a request. If the object is the cause, its download fails too.
-fn optional(response: Result<HeaderMap, RemoteError>) -> Result<Option<HeaderMap>, TierError> {
-    match response {
+fn optional(response: Result<HeaderMap, RemoteFailure>) -> Result<Option<HeaderMap>, TierError> {
+    match response.map_err(RemoteError::from) {
         Err(error @ RemoteError::Unavailable(_)) => Err(unavailable(error)),
         response => Ok(response.ok()),
     }

@@ -305,7 +305,7 @@ impl<'a> Key<'a> {
             VersionKind::Object => source.client.head(key, version).await,
             VersionKind::DeleteMarker => source.client.head_with_markers(key, version).await,
         };
-        match response {
+        match response.map_err(RemoteError::from) {
             Ok(_) => {
                 self.check_hidden().await?;
                 self.report.uncopied += u64::from(original(record).is_some());
@@ -326,7 +326,7 @@ impl<'a> Key<'a> {
         let Some(ours) = found.gone.last().filter(|_| found.versions.is_empty()) else {
             return Ok(());
         };
-        let is_same = match source.client.head(&found.key, None).await {
+        let is_same = match source.client.head(&found.key, None).await.map_err(RemoteError::from) {
             Ok(headers) => {
                 let header = |name| headers.get(name).and_then(|it| it.to_str().ok());
                 let id = header("x-amz-version-id").filter(|_| source.is_versioned);

@@ -115,7 +115,7 @@ pub struct BucketSettings {
 }
 
 /// Starts a pass, after creating the bucket in the root account if it is the first. A dry run
-/// creates only its job. Requires level 4.
+/// creates only its job.
 ///
 /// # Errors
 /// `Failed` when the bucket has another origin, was cut over, or has a running pass.

@@ -10,6 +10,7 @@ use enfilade_meta::api::root::RootCommand;
 use enfilade_remote::Expiry;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 use crate::jobs::JobError;
 use crate::store::tier::name_of;
@@ -25,13 +26,13 @@ pub(super) const MIGRATED_LOCKS: &str = "migrated-locks";
 pub(super) const SCRUB: &str = "tier-scrub";
 
 /// The risks that an administrator has accepted for the data on a tier.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 #[non_exhaustive]
 pub struct Allowance {
-    /// Versions under retention or a legal hold may migrate.
+    /// Whether versions under retention or a legal hold may migrate.
     pub locked: bool,
-    /// Versions may migrate although the tier announces that it will expire their copies.
+    /// Whether versions may migrate although the tier announces that it will expire them.
     pub expiry: bool,
 }
 

@@ -1,9 +1,9 @@
 //! Plans while drives are away for a moment, come back, or are written to.
 
+use enfilade_meta::api::heartbeat::{DriveHeartbeat, Heartbeat};
 use enfilade_placement::Incarnation;
 
 use super::*;
-use crate::api::heartbeat::{DriveBeat, Heartbeat};
 
 /// As long as an intent goes on, nothing else is planned for its shard.
 #[tokio::test(start_paused = true)]
@@ -121,9 +121,9 @@ async fn drives_are_made_evenly_full_only_now_and_then_while_others_are_written_
 /// An enclosure says how full its first drive is.
 fn hear(leader: &mut Leader, enclosure: u32, used: u64, logs: u64) {
     let drive = DriveId::new(u128::from(enclosure) * 100);
-    let beat = DriveBeat {
+    let beat = DriveHeartbeat {
         logs,
-        ..DriveBeat::new(drive, DriveState::Healthy, 1 << 40, used)
+        ..DriveHeartbeat::new(drive, DriveState::Healthy, 1 << 40, used)
     };
     let enclosure = EnclosureId::new(enclosure);
     let heard = Heartbeat {

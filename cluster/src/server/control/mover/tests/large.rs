@@ -2,10 +2,10 @@
 
 use std::process::Command;
 
+use enfilade_meta::api::tuning::Tuning;
 use enfilade_placement::plan::Wait;
 
 use super::*;
-use crate::api::tuning::Tuning;
 
 const ENCLOSURES: u32 = 1000;
 const DRIVES_EACH: u32 = 24;

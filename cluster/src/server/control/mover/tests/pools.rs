@@ -1,9 +1,9 @@
 //! Moves of pooled volumes, next to volumes that may use any drive (PROTOCOLS 21).
 
+use enfilade_meta::api::class::Pool;
 use enfilade_placement::PoolId;
 
 use super::*;
-use crate::api::class::Pool;
 
 const FAST: PoolId = PoolId::new(1);
 

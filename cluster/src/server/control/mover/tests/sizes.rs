@@ -1,9 +1,9 @@
 //! Plans for a cluster to which more has been written than it can hold (PROTOCOLS 15).
 
+use enfilade_meta::api::heartbeat::{DriveHeartbeat, Heartbeat, ShardHeartbeat};
 use enfilade_placement::Incarnation;
 
 use super::*;
-use crate::api::heartbeat::{DriveHeartbeat, Heartbeat, ShardHeartbeat};
 
 const CAPACITY: u64 = 1 << 40;
 const LIMIT: u64 = CAPACITY / 100 * MOVE_LIMIT_PERCENT;

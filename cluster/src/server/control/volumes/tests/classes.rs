@@ -1,9 +1,9 @@
 //! Open volumes for several classes (PROTOCOLS 14).
 
+use enfilade_meta::api::class::{Class, Pool};
 use enfilade_placement::spread::spread;
 
 use super::*;
-use crate::api::class::{Class, Pool};
 
 const FAST: PoolId = PoolId::new(1);
 
@@ -112,7 +112,10 @@ fn the_volumes_of_a_superseded_class_stay_open_while_uploads_write_to_them() {
     let wide = Class::new("WIDE", "12+4".parse().unwrap(), PoolId::ANY);
     let stored = [wide.put(), wide.make_default()].map(|edit| {
         let (revision, body) = (1, edit.body.unwrap());
-        (edit.key, crate::api::document::Document { revision, body })
+        (
+            edit.key,
+            enfilade_meta::api::document::Document { revision, body },
+        )
     });
     model.catalog = ClassCatalog::new(&stored.into_iter().collect(), standard.profile);
     let is_open = |model: &Model, kind| of_kind(&model.view, kind).next().is_some();

@@ -1,6 +1,6 @@
 use std::time::Duration;
 
-use enfilade_meta::api::heartbeat::{DriveBeat, DriveReport};
+use enfilade_meta::api::heartbeat::{DriveHeartbeat, DriveReport};
 use enfilade_meta::api::moves::{Intent, Reason, Stage};
 use enfilade_placement::{Chain, Epoch, IntentId, Profile, VolumeId};
 use hyper::StatusCode;
@@ -121,9 +121,9 @@ async fn what_is_under_way_counts_as_done_and_what_takes_room_otherwise_is_seen(
         let reports = seventh.map(|drive| DriveReport {
             enclosure: EnclosureId::new(7),
             age: Duration::ZERO,
-            beat: DriveBeat {
+            beat: DriveHeartbeat {
                 logs,
-                ..DriveBeat::new(drive, DriveState::Healthy, full, used)
+                ..DriveHeartbeat::new(drive, DriveState::Healthy, full, used)
             },
         });
         let facts = Facts {
