@@ -274,11 +274,7 @@ fn dial_tls(
     protocol: Protocol,
 ) -> Result<Channel, tonic::transport::Error> {
     let connector = PeerConnector::new(tls, protocol, CONNECT_TIMEOUT);
-    let open = tower::service_fn(move |uri| {
-        let opened = connector.clone().dial(uri);
-        async { opened.await.map(TokioIo::new) }
-    });
-    Ok(endpoint(address)?.connect_with_connector_lazy(open))
+    Ok(endpoint(address)?.connect_with_connector_lazy(connector))
 }
 
 fn endpoint(address: &str) -> Result<Endpoint, tonic::transport::Error> {

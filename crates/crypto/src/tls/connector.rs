@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use hyper_util::client::legacy::connect::{Connected, Connection};
 use enfilade_net::{Connector, Stream};
 use http::Uri;
 use hyper_rustls::MaybeHttpsStream;
@@ -23,23 +24,12 @@ use super::{TlsStream, handshake};
 /// The time that a peer has for its part of the handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// A connection to a peer, with the I/O traits of hyper. rustls frames its records.
-pub type PeerStream = MaybeHttpsStream<TokioIo<Stream>>;
-
-/// A connection to a peer, with the I/O traits of tokio. Its records are framed without copies.
-pub enum PeerSocket {
-    /// Without TLS.
-    Plain(Stream),
-    /// With a completed handshake.
-    Tls(Box<TlsStream<Stream>>),
-}
-
-/// A connection to a peer, with the I/O traits of tokio and the record layer of this process.
-#[non_exhaustive]
+/// A connection to a peer.
 pub enum PeerConnection {
-    /// Without TLS, or with records that are framed without copies.
-    Direct(PeerSocket),
-    /// With records that rustls frames.
+    Plain(Stream),
+    /// With TLS records that [`TlsStream`] frames, without copies.
+    Direct(Box<TlsStream<Stream>>),
+    /// With TLS records that rustls frames.
     Buffered(Box<tokio_rustls::client::TlsStream<Stream>>),
 }
 
@@ -48,7 +38,6 @@ pub enum PeerConnection {
 pub struct PeerConnector {
     tcp: Connector,
     tls: Option<PeerTls>,
-    fall_back: bool,
 }
 
 /// A peer's certificate is from another authority.
@@ -62,7 +51,6 @@ impl PeerConnector {
         Self {
             tcp: enfilade_net::connector(connect_timeout),
             tls: None,
-            fall_back: false,
         }
     }
 
@@ -70,7 +58,6 @@ impl PeerConnector {
     pub fn new(tls: &PeerTls, protocol: Protocol, connect_timeout: Duration) -> Self {
         Self {
             tls: (protocol != Protocol::Plaintext).then(|| tls.clone()),
-            fall_back: protocol == Protocol::TlsIfSupported,
             ..Self::plaintext(connect_timeout)
         }
     }
@@ -102,57 +89,32 @@ impl PeerConnector {
     /// # Errors
     /// When the peer is unreachable, or the handshake fails.
     pub async fn dial(self, uri: Uri) -> Result<PeerConnection, BoxError> {
-        if !is_rustls_only() {
-            return self.open(uri).await.map(PeerConnection::Direct);
-        }
-        let plain = |tcp| PeerConnection::Direct(PeerSocket::Plain(tcp));
-        let secure = |tcp, config, name| async move {
+        let tcp = self.tcp.oneshot(uri).await?.into_inner();
+        let Some(tls) = &self.tls else {
+            return Ok(PeerConnection::Plain(tcp));
+        };
+        let (config, name) = (tls.client_config(), ServerName::try_from(SERVER_NAME)?);
+        let handshake = async {
+            if config.enable_secret_extraction {
+                let stream = handshake::connect(tcp, config, name).await?;
+                return Ok(PeerConnection::Direct(Box::new(stream)));
+            }
             let stream = TlsConnector::from(config).connect(name, tcp).await?;
             Ok(PeerConnection::Buffered(Box::new(stream)))
         };
-        self.connect(uri, plain, secure).await
-    }
-
-    /// Opens a connection that costs less CPU time per byte than the [`PeerStream`] of the service.
-    ///
-    /// # Errors
-    /// When the peer is unreachable, or the handshake fails. After
-    /// [`restrict_to_rustls`](super::restrict_to_rustls) it always fails; use [`Self::dial`].
-    pub async fn open(self, uri: Uri) -> Result<PeerSocket, BoxError> {
-        let secure = |tcp, config, name| async move {
-            let stream = handshake::connect(tcp, config, name).await?;
-            Ok(PeerSocket::Tls(Box::new(stream)))
-        };
-        self.connect(uri, PeerSocket::Plain, secure).await
-    }
-
-    /// Connects, and passes the socket to `plain` or, for a handshake, to `secure`.
-    async fn connect<S, F: Future<Output = io::Result<S>>>(
-        self,
-        uri: Uri,
-        plain: fn(Stream) -> S,
-        secure: fn(Stream, Arc<ClientConfig>, ServerName<'static>) -> F,
-    ) -> Result<S, BoxError> {
-        let tcp = self.tcp.clone().oneshot(uri.clone()).await?.into_inner();
-        let Some(tls) = &self.tls else {
-            return Ok(plain(tcp));
-        };
-        let handshake = secure(tcp, tls.client_config(), ServerName::try_from(SERVER_NAME)?);
         let handshake = tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake).await;
-        let error = match handshake.map_err(|_| "the TLS handshake timed out")? {
-            Ok(stream) => return Ok(stream),
-            Err(error) => error,
-        };
-        match tls_error(&error) {
-            Some(Error::InvalidCertificate(CertificateError::UnknownIssuer)) => {
-                Err(UnknownAuthority.into())
-            }
-            // A release without TLS responds in HTTP. A closed connection proves nothing.
-            Some(Error::InvalidMessage(_)) if self.fall_back => {
-                Ok(plain(self.tcp.oneshot(uri).await?.into_inner()))
-            }
-            _ => Err(format!("the TLS handshake failed: {error}").into()),
-        }
+        (handshake.map_err(|_| "the TLS handshake timed out")?).map_err(explain)
+    }
+}
+
+/// The error of a failed handshake.
+fn explain(error: io::Error) -> BoxError {
+    match tls_error(&error) {
+        Some(Error::InvalidCertificate(CertificateError::UnknownIssuer)) => UnknownAuthority.into(),
+        Some(Error::InvalidMessage(_)) => "the peer does not speak TLS; check its address, or, if \
+             it runs release 0.1, stop all nodes, install this release on each, and start them"
+            .into(),
+        _ => format!("the TLS handshake failed: {error}").into(),
     }
 }
 
@@ -161,81 +123,65 @@ fn tls_error(error: &io::Error) -> Option<&Error> {
 }
 
 impl Service<Uri> for PeerConnector {
-    type Response = PeerStream;
+    type Response = TokioIo<PeerConnection>;
     type Error = BoxError;
-    type Future = Pin<Box<dyn Future<Output = Result<PeerStream, BoxError>> + Send>>;
+    type Future = Pin<Box<dyn Future<Output = Result<Self::Response, BoxError>> + Send>>;
 
     fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), BoxError>> {
         Poll::Ready(Ok(()))
     }
 
     fn call(&mut self, uri: Uri) -> Self::Future {
-        let plain = |tcp| PeerStream::Http(TokioIo::new(tcp));
-        let secure = |tcp, config, name| async move {
-            let tcp = TokioIo::new(TokioIo::new(tcp));
-            let stream = TlsConnector::from(config).connect(name, tcp).await?;
-            Ok(PeerStream::Https(TokioIo::new(stream)))
-        };
-        Box::pin(self.clone().connect(uri, plain, secure))
+        let connection = self.clone().dial(uri);
+        Box::pin(async { connection.await.map(TokioIo::new) })
     }
 }
 
-/// Implements the I/O traits of tokio for an enum of streams.
-macro_rules! delegate_io {
-    ($stream:ident: $($variant:ident),+) => {
-        impl AsyncRead for $stream {
-            fn poll_read(
-                self: Pin<&mut Self>,
-                cx: &mut Context<'_>,
-                buffer: &mut ReadBuf<'_>,
-            ) -> Poll<io::Result<()>> {
-                match self.get_mut() {
-                    $(Self::$variant(inner) => Pin::new(inner).poll_read(cx, buffer),)+
-                }
-            }
-        }
+impl Connection for PeerConnection {
+    fn connected(&self) -> Connected {
+        Connected::new()
+    }
+}
 
-        impl AsyncWrite for $stream {
-            fn poll_write(
-                self: Pin<&mut Self>,
-                cx: &mut Context<'_>,
-                bytes: &[u8],
-            ) -> Poll<io::Result<usize>> {
-                match self.get_mut() {
-                    $(Self::$variant(inner) => Pin::new(inner).poll_write(cx, bytes),)+
-                }
-            }
-
-            fn poll_write_vectored(
-                self: Pin<&mut Self>,
-                cx: &mut Context<'_>,
-                slices: &[IoSlice<'_>],
-            ) -> Poll<io::Result<usize>> {
-                match self.get_mut() {
-                    $(Self::$variant(inner) => Pin::new(inner).poll_write_vectored(cx, slices),)+
-                }
-            }
-
-            fn is_write_vectored(&self) -> bool {
-                match self {
-                    $(Self::$variant(inner) => inner.is_write_vectored(),)+
-                }
-            }
-
-            fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-                match self.get_mut() {
-                    $(Self::$variant(inner) => Pin::new(inner).poll_flush(cx),)+
-                }
-            }
-
-            fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-                match self.get_mut() {
-                    $(Self::$variant(inner) => Pin::new(inner).poll_shutdown(cx),)+
-                }
-            }
+/// Calls a polling method of any variant.
+macro_rules! delegate {
+    ($stream:ident.$method:ident($($argument:expr),*)) => {
+        match $stream.get_mut() {
+            PeerConnection::Plain(inner) => Pin::new(inner).$method($($argument),*),
+            PeerConnection::Direct(inner) => Pin::new(inner).$method($($argument),*),
+            PeerConnection::Buffered(inner) => Pin::new(inner).$method($($argument),*),
         }
     };
 }
 
-delegate_io!(PeerSocket: Plain, Tls);
-delegate_io!(PeerConnection: Direct, Buffered);
+impl AsyncRead for PeerConnection {
+    fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        delegate!(self.poll_read(cx, buffer))
+    }
+}
+
+impl AsyncWrite for PeerConnection {
+    fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        delegate!(self.poll_write(cx, bytes))
+    }
+
+    fn poll_write_vectored(self: Pin<&mut Self>, cx: &mut Context<'_>, slices: &[IoSlice<'_>]) -> Poll<io::Result<usize>> {
+        delegate!(self.poll_write_vectored(cx, slices))
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        match self {
+            Self::Plain(inner) => inner.is_write_vectored(),
+            Self::Direct(inner) => inner.is_write_vectored(),
+            Self::Buffered(inner) => inner.is_write_vectored(),
+        }
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        delegate!(self.poll_flush(cx))
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        delegate!(self.poll_shutdown(cx))
+    }
+}

@@ -1,4 +1,4 @@
-//! Runs the handshakes of rustls, and hands TLS 1.3 connections to [`TlsStream`].
+//! Runs the handshakes of rustls between peers, and hands their connections to [`TlsStream`].
 
 use std::io;
 use std::ops::Deref;
@@ -23,43 +23,17 @@ use super::stream::{TlsStream, invalid_data};
 /// The bytes that are read at once.
 const READ_LEN: usize = 4 << 10;
 
-/// An accepted connection.
-pub enum ServerStream<S> {
-    /// With TLS 1.3.
-    Direct(Box<TlsStream<S>>),
-    /// With TLS 1.2, or a configuration that keeps its secrets. rustls frames the records.
-    Buffered(Box<tokio_rustls::server::TlsStream<S>>),
-}
-
-/// Completes the handshake that a client begins. `choose` gets the server name that it asks for.
+/// Completes the handshake that a peer begins. `config` must allow only TLS 1.3, and the extraction
+/// of secrets.
 ///
 /// # Errors
-/// When the connection is closed, the handshake fails, or `choose` returns `None`.
+/// When the connection is closed, or the handshake fails.
 pub async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
-    mut socket: S,
-    choose: impl FnOnce(Option<&str>) -> Option<Arc<ServerConfig>>,
-) -> io::Result<ServerStream<S>> {
-    let (accepted, incoming) = client_hello(&mut socket).await?;
-    let hello = accepted.client_hello();
-    let config = choose(hello.server_name());
-    let config = config.ok_or_else(|| io::Error::other("no certificate is configured"))?;
-    let is_offered = |suite: &rustls::SupportedCipherSuite| {
-        suite.tls13().is_some() && hello.cipher_suites().contains(&suite.suite())
-    };
-    let suites = &config.crypto_provider().cipher_suites;
-    if config.enable_secret_extraction && suites.iter().any(is_offered) {
-        let session = UnbufferedServerConnection::new(Arc::clone(&config));
-        let mut handshake = Handshake::new(session.map_err(invalid_data)?, incoming);
-        // Nothing has been sent yet, so rustls can still start again from the client's hello.
-        if handshake.advance().is_ok()
-            && handshake.session.protocol_version() == Some(ProtocolVersion::TLSv1_3)
-        {
-            let stream = handshake.finish(socket).await?;
-            return Ok(ServerStream::Direct(Box::new(stream)));
-        }
-    }
-    let stream = StartHandshake::from_parts(accepted, socket).into_stream(config);
-    Ok(ServerStream::Buffered(Box::new(stream.await?)))
+    socket: S,
+    config: Arc<ServerConfig>,
+) -> io::Result<TlsStream<S>> {
+    let session = UnbufferedServerConnection::new(config).map_err(invalid_data)?;
+    Handshake::new(session).finish(socket).await
 }
 
 /// Opens a connection. `config` must allow only TLS 1.3, and the extraction of secrets. The server
@@ -70,34 +44,12 @@ pub(super) async fn connect<S: AsyncRead + AsyncWrite + Unpin>(
     name: ServerName<'static>,
 ) -> io::Result<TlsStream<S>> {
     let session = UnbufferedClientConnection::new(config, name).map_err(invalid_data)?;
-    Handshake::new(session, Vec::new()).finish(socket).await
+    Handshake::new(session).finish(socket).await
 }
 
-/// Reads the client's first message. Also returns all bytes that were read.
-async fn client_hello<S: AsyncRead + AsyncWrite + Unpin>(
-    socket: &mut S,
-) -> io::Result<(Accepted, Vec<u8>)> {
-    let (mut acceptor, mut incoming) = (Acceptor::default(), Vec::new());
-    loop {
-        let mut new = receive(socket, &mut incoming).await?;
-        while !new.is_empty() && acceptor.read_tls(&mut new)? > 0 {}
-        match acceptor.accept() {
-            Ok(Some(accepted)) => return Ok((accepted, incoming)),
-            Ok(None) => {}
-            Err((error, mut alert)) => {
-                let mut outgoing = Vec::new();
-                alert.write_all(&mut outgoing)?;
-                return Err(refuse(socket, &outgoing, error).await);
-            }
-        }
-    }
-}
 
-/// Appends the next bytes of the socket to `incoming`, and returns them.
-async fn receive<'a, S: AsyncRead + Unpin>(
-    socket: &mut S,
-    incoming: &'a mut Vec<u8>,
-) -> io::Result<&'a [u8]> {
+/// Appends the next bytes of the socket to `incoming`.
+async fn receive<S: AsyncRead + Unpin>(socket: &mut S, incoming: &mut Vec<u8>) -> io::Result<()> {
     let before = incoming.len();
     if before >= HANDSHAKE_MAX {
         return Err(invalid_data(
@@ -111,7 +63,7 @@ async fn receive<'a, S: AsyncRead + Unpin>(
             io::ErrorKind::UnexpectedEof,
             "the connection was closed during the TLS handshake",
         )),
-        _ => Ok(&incoming[before..]),
+        _ => Ok(()),
     }
 }
 
@@ -165,10 +117,10 @@ struct Handshake<C> {
 }
 
 impl<C: Session> Handshake<C> {
-    const fn new(session: C, incoming: Vec<u8>) -> Self {
+    const fn new(session: C) -> Self {
         Self {
             session,
-            incoming,
+            incoming: Vec::new(),
             offered: 0,
             complete: 0,
             outgoing: Vec::new(),

@@ -22,7 +22,7 @@ use rustls::CipherSuite;
 use rustls::crypto::CryptoProvider;
 pub use rustls::{ClientConfig, ServerConfig};
 
-pub use self::handshake::{ServerStream, accept};
+pub use self::handshake::accept;
 pub use self::restrictions::{permitted_algorithms, restrict_to_aes_256, restrict_to_rustls};
 pub use self::stream::{SEND_MEMORY, TlsStream};
 #[cfg(any(test, feature = "test-util"))]
@@ -89,9 +89,3 @@ fn accelerates_aes() -> bool {
     }
 }
 
-/// Makes a server choose the cipher suite, and lets [`TlsStream`] take over its connections unless
-/// the process is restricted to rustls.
-fn tune(server: &mut ServerConfig) {
-    server.ignore_client_order = true;
-    server.enable_secret_extraction = !restrictions::is_rustls_only();
-}

@@ -15,8 +15,9 @@ use rustls::{ClientConfig, RootCertStore, ServerConfig};
 use serde::{Deserialize, Serialize};
 use subtle::ConstantTimeEq as _;
 
+use super::restrictions::is_rustls_only;
 use super::authority::Authority;
-use super::{TlsError, provider, tune};
+use super::{TlsError, provider, };
 
 /// The name in every process's certificate. It selects peer TLS on the admin port.
 pub const SERVER_NAME: &str = "peer.enfilade.internal";
@@ -35,7 +36,7 @@ pub enum Mode {
     Enabled,
     /// Connects with TLS, and refuses plaintext.
     Required,
-    /// The cluster's mode is not known yet. Connects in plaintext only to a peer without TLS.
+    /// The cluster's mode is not known yet. Connects with TLS, which every peer accepts.
     Unknown,
 }
 
@@ -46,8 +47,6 @@ pub enum Protocol {
     Plaintext,
     /// With TLS.
     Tls,
-    /// With TLS, unless the peer's release lacks it.
-    TlsIfSupported,
 }
 
 /// Why a peer's request is refused.
@@ -133,8 +132,7 @@ impl PeerTls {
     pub fn protocol(&self) -> Protocol {
         match self.mode() {
             Mode::Off => Protocol::Plaintext,
-            Mode::Enabled | Mode::Required => Protocol::Tls,
-            Mode::Unknown => Protocol::TlsIfSupported,
+            Mode::Enabled | Mode::Required | Mode::Unknown => Protocol::Tls,
         }
     }
 
@@ -234,7 +232,9 @@ impl Issued {
         client.resumption = Resumption::disabled();
         server.session_storage = Arc::new(NoServerSessionStorage {});
         server.send_tls13_tickets = 0;
-        tune(&mut server);
+        server.ignore_client_order = true;
+        // This lets `TlsStream` take over the connections.
+        server.enable_secret_extraction = !is_rustls_only();
         client.enable_secret_extraction = server.enable_secret_extraction;
         Ok(Self {
             at: now,

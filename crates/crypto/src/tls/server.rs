@@ -9,7 +9,7 @@ use rustls::ServerConfig;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 
 use super::pem::Pem;
-use super::{TlsError, provider, tune};
+use super::{TlsError, provider, };
 
 /// A certificate and key from PEM files. Clones share them, and see every reload.
 #[derive(Clone)]
@@ -117,7 +117,7 @@ impl Paths<'_> {
             .with_cert_resolver(Arc::new(SingleCertAndKey::from(pair)));
         // As on AWS. HTTP/2 would put all transfers of a client into one flow-control window.
         config.alpn_protocols = vec![b"http/1.1".to_vec()];
-        tune(&mut config);
+        config.ignore_client_order = true;
         Ok(Arc::new(config))
     }
 }

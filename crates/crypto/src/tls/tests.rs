@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio_rustls::TlsAcceptor;
 use hyper_rustls::MaybeHttpsStream;
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 use rustls::pki_types::ServerName;
@@ -13,8 +14,9 @@ use tokio::net::TcpListener;
 use tokio_rustls::TlsConnector;
 use tower::ServiceExt as _;
 
+use super::handshake;
 use super::authority::{Authority, VALIDITY};
-use super::connector::{PeerConnector, PeerSocket};
+use super::connector::{PeerConnector, };
 use super::peer::{self, Mode, PeerTls, Protocol, Rejection, SERVER_NAME};
 use super::server::ServerTls;
 use super::{TlsError, client};
@@ -27,13 +29,19 @@ async fn connects(client: Arc<ClientConfig>, server: Arc<ServerConfig>, name: &s
     let name = ServerName::try_from(name.to_owned()).unwrap();
     let (client, server) = tokio::join!(
         TlsConnector::from(client).connect(name, near),
-        super::accept(far, |_| Some(server))
+        TlsAcceptor::from(server).accept(far)
     );
     client.is_ok() && server.is_ok()
 }
 
 async fn peers_connect(client: &PeerTls, server: &PeerTls) -> bool {
-    connects(client.client_config(), server.server_config(), SERVER_NAME).await
+    let (near, far) = tokio::io::duplex(64 << 10);
+    let name = SERVER_NAME.try_into().unwrap();
+    let (client, server) = tokio::join!(
+        handshake::connect(near, client.client_config(), name),
+        handshake::accept(far, server.server_config())
+    );
+    client.is_ok() && server.is_ok()
 }
 
 fn peer(credential: &str) -> PeerTls {
@@ -128,7 +136,7 @@ async fn a_certificate_is_renewed_before_it_expires() {
 }
 
 #[tokio::test]
-async fn only_an_unknown_mode_falls_back_to_plaintext() {
+async fn a_new_process_never_sends_its_credential_to_a_peer_without_tls() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let uri = format!("http://{}", listener.local_addr().unwrap());
     let old_release = tokio::spawn(async move {
@@ -137,16 +145,10 @@ async fn only_an_unknown_mode_falls_back_to_plaintext() {
             let _ = stream.read_to_end(&mut Vec::new()).await;
         }
     });
-    let connector = |protocol| PeerConnector::new(&peer("ours"), protocol, TIMEOUT);
-    let connect = |protocol| connector(protocol).oneshot(uri.parse().unwrap());
-    assert!(connect(Protocol::Tls).await.is_err());
-    let stream = connect(Protocol::TlsIfSupported).await.unwrap();
-    assert!(matches!(stream, MaybeHttpsStream::Http(_)));
-    drop(stream);
-    let open = |protocol| connector(protocol).open(uri.parse().unwrap());
-    assert!(open(Protocol::Tls).await.is_err());
-    let socket = open(Protocol::TlsIfSupported).await.unwrap();
-    assert!(matches!(socket, PeerSocket::Plain(_)));
+    let tls = PeerTls::new("ours", Mode::Unknown).unwrap();
+    let connector = PeerConnector::new(&tls, tls.protocol(), TIMEOUT);
+    let error = connector.dial(uri.parse().unwrap()).await.err().unwrap();
+    assert!(error.to_string().contains("stop all nodes"), "{error}");
     old_release.abort();
 }
 

@@ -22,7 +22,7 @@ pub struct TlsConfig {
     pub key: Option<PathBuf>,
     /// Whether the process refuses plaintext on every port, and never sends any to a peer.
     pub required: bool,
-    /// Whether rustls frames all records, instead of our faster record layer.
+    /// Whether rustls also frames the records between processes, instead of our faster record layer.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub rustls_only: bool,
     /// Whether AES-256-GCM is the only cipher that the process offers and accepts.
@@ -42,7 +42,7 @@ pub struct TlsFlags {
     /// Refuses plaintext on the admin port and between processes.
     #[arg(long, requires = "tls_cert")]
     tls_required: bool,
-    /// Leaves all TLS records to rustls, instead of Enfilade's faster record layer.
+    /// Uses rustls between processes too, instead of Enfilade's faster record layer.
     #[arg(long)]
     tls_rustls_only: bool,
     /// Offers and accepts only AES-256-GCM on all TLS connections.

@@ -7,8 +7,11 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use tokio_rustls::rustls::server::Acceptor;
+use tokio_rustls::LazyConfigAcceptor;
+use tokio::io::BufReader;
 use enfilade_crypto::tls::peer::PeerTls;
-use enfilade_crypto::tls::{self, ServerConfig, ServerStream};
+use enfilade_crypto::tls::{self, ServerConfig, };
 use futures::FutureExt as _;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_rustls::server::TlsStream;
@@ -23,13 +26,16 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The first byte of a TLS connection. No HTTP request begins with it.
 const HANDSHAKE_RECORD: u8 = 0x16;
 
+/// The bytes that are read from a socket at once for rustls, which asks for only 4 KiB.
+const READ_LEN: usize = 32 << 10;
+
 /// A connection in plaintext or with TLS.
 pub enum Stream {
     /// Without TLS.
     Plain(Connection),
-    /// With TLS, where rustls frames the records; see [`ServerStream`].
-    Tls(Box<TlsStream<Connection>>),
-    /// With TLS 1.3.
+    /// With TLS records that rustls frames.
+    Tls(Box<TlsStream<BufReader<Connection>>>),
+    /// From an authenticated peer, with TLS 1.3 records that [`tls::TlsStream`] frames.
     DirectTls(Box<tls::TlsStream<Connection>>),
 }
 
@@ -43,6 +49,8 @@ pub struct Origin {
 }
 
 impl Stream {
+    /// Accepts a connection on a port that strangers reach, where rustls alone frames records.
+    ///
     /// Waits for the client's first byte, and completes the handshake that it may begin. `choose`
     /// gets the server name that the client asks for. Meanwhile the connection counts against its
     /// port's limit, and is evicted like any other that has not authenticated.
@@ -50,22 +58,17 @@ impl Stream {
     /// # Errors
     /// When the connection is closed, the handshake fails or times out, or `choose` returns `None`.
     pub async fn accept(
-        mut connection: Connection,
+        connection: Connection,
         choose: impl FnOnce(Option<&str>) -> Option<Arc<ServerConfig>>,
     ) -> io::Result<Self> {
-        if connection.peek().await? != Some(HANDSHAKE_RECORD) {
-            return Ok(Self::Plain(connection));
-        }
-        let clock = connection.activity().clock();
-        // Boxed, so that its size does not add to the task of every plaintext connection.
-        let handshake = Box::pin(tls::accept(connection, choose));
-        tokio::select! {
-            stream = handshake => Ok(match stream? {
-                ServerStream::Buffered(stream) => Self::Tls(stream),
-                ServerStream::Direct(stream) => Self::DirectTls(stream),
-            }),
-            () = clock.sleep(HANDSHAKE_TIMEOUT) => Err(io::ErrorKind::TimedOut.into()),
-        }
+        Self::accept_with(connection, |connection| async {
+            let socket = BufReader::with_capacity(READ_LEN, connection);
+            let start = LazyConfigAcceptor::new(Acceptor::default(), socket).await?;
+            let config = choose(start.client_hello().server_name());
+            let config = config.ok_or_else(|| io::Error::other("no certificate is configured"))?;
+            Ok(Self::Tls(Box::new(start.into_stream(config).await?)))
+        })
+        .await
     }
 
     /// Accepts a connection from another process of the cluster. Failures are logged.
@@ -74,12 +77,39 @@ impl Stream {
             return Some(Self::Plain(connection));
         };
         let address = connection.peer_ip();
+        let accepting = async {
+            let config = tls.server_config();
+            if !config.enable_secret_extraction {
+                return Self::accept(connection, |_| Some(config)).await;
+            }
+            Self::accept_with(connection, |connection| async {
+                let stream = tls::accept(connection, config).await?;
+                Ok(Self::DirectTls(Box::new(stream)))
+            })
+            .await
+        };
         // The metadata port runs its handshakes inside its accept loop.
-        let accepting = AssertUnwindSafe(Self::accept(connection, |_| Some(tls.server_config())));
+        let accepting = AssertUnwindSafe(accepting).catch_unwind();
         let report = |panic| workers::report_panic(WORKER, panic);
-        let accepted = accepting.catch_unwind().await.map_err(report).ok()?;
+        let accepted = accepting.await.map_err(report).ok()?;
         let log = |error: &io::Error| tracing::debug!(?address, %error, "peer handshake failed");
         accepted.inspect_err(log).ok()
+    }
+
+    /// Runs `handshake` if the client's first byte begins one.
+    async fn accept_with<F: Future<Output = io::Result<Self>>>(
+        mut connection: Connection,
+        handshake: impl FnOnce(Connection) -> F,
+    ) -> io::Result<Self> {
+        if connection.peek().await? != Some(HANDSHAKE_RECORD) {
+            return Ok(Self::Plain(connection));
+        }
+        let clock = connection.activity().clock();
+        tokio::select! {
+            // Boxed, so that its size does not add to the task of every plaintext connection.
+            stream = Box::pin(handshake(connection)) => stream,
+            () = clock.sleep(HANDSHAKE_TIMEOUT) => Err(io::ErrorKind::TimedOut.into()),
+        }
     }
 
     /// Whether the connection is encrypted.
@@ -103,7 +133,7 @@ impl Stream {
             Self::Plain(connection) => (connection, false),
             Self::Tls(stream) => {
                 let (connection, session) = stream.get_ref();
-                (connection, session.peer_certificates().is_some())
+                (connection.get_ref(), session.peer_certificates().is_some())
             }
             Self::DirectTls(stream) => (stream.socket(), stream.is_certified()),
         };

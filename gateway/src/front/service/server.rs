@@ -145,8 +145,6 @@ impl Server {
         client: Client,
     ) -> Result<Response<impl Body<Data = Batch, Error = StdError>>, s3s::HttpError> {
         let is_http1 = request.version() < Version::HTTP_2;
-        // HTTP/2 and TLS 1.2 divide every write into small frames.
-        let joins = is_http1 && (!client.secure || client.is_tls_1_3);
         let layer = self.layer.clone();
         let mut response = self.answer(request, &activity, client).await?;
         if is_http1 {
@@ -156,7 +154,8 @@ impl Server {
             activity.linger();
         }
         let backend = layer.backend();
-        Ok(response.map(|body| match joins {
+        // HTTP/2 divides every write into small frames.
+        Ok(response.map(|body| match is_http1 {
             true => BatchedBody::joined(body, backend.path.sending(), &backend.env.clock),
             false => BatchedBody::single(body),
         }))

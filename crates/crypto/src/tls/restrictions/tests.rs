@@ -4,6 +4,7 @@ use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio_rustls::TlsAcceptor;
 use rustls::crypto::aws_lc_rs::{ALL_CIPHER_SUITES, default_provider};
 use rustls::{ClientConfig, RootCertStore, SupportedCipherSuite};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, duplex};
@@ -11,10 +12,10 @@ use tokio::net::TcpListener;
 use tokio_rustls::TlsConnector;
 
 use super::*;
-use crate::tls::connector::{PeerConnection, PeerConnector, PeerSocket};
+use crate::tls::connector::{PeerConnection, PeerConnector, };
 use crate::tls::peer::{Mode, PeerTls, Protocol};
 use crate::tls::server::ServerTls;
-use crate::tls::{ServerStream, accept, client};
+use crate::tls::{accept, client};
 
 /// Runs the calling test again in a child, and checks that it passes. Returns `true` in the child.
 fn is_own_process() -> bool {
@@ -33,9 +34,8 @@ fn is_own_process() -> bool {
     false
 }
 
-/// Connects to a server like that of the S3 port, offering only `suite`. `None` if it refuses, and
-/// otherwise whether rustls frames the server's records.
-async fn serves_with_rustls(suite: SupportedCipherSuite) -> Option<bool> {
+/// Whether a server like that of the S3 port accepts a client that offers only `suite`.
+async fn serves(suite: SupportedCipherSuite) -> bool {
     let made = rcgen::generate_simple_self_signed(["s3.test".to_owned()]).unwrap();
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, made.cert.pem() + &made.signing_key.serialize_pem()).unwrap();
@@ -51,9 +51,10 @@ async fn serves_with_rustls(suite: SupportedCipherSuite) -> Option<bool> {
     let client = Arc::new(client.with_root_certificates(roots).with_no_client_auth());
     let (near, far) = duplex(100_000);
     let client = TlsConnector::from(client).connect("s3.test".try_into().unwrap(), near);
-    let (client, server) = tokio::join!(client, accept(far, |_| Some(server.config())));
+    assert!(!server.config().enable_secret_extraction);
+    let (client, server) = tokio::join!(client, TlsAcceptor::from(server.config()).accept(far));
     assert_eq!(client.is_ok(), server.is_ok());
-    Some(matches!(server.ok()?, ServerStream::Buffered(_)))
+    server.is_ok()
 }
 
 /// The suites that work with an ECDSA certificate.
@@ -68,7 +69,7 @@ async fn send_byte(from: &mut (impl AsyncWrite + Unpin), to: &mut (impl AsyncRea
     assert_eq!(to.read_u8().await.unwrap(), 7);
 }
 
-/// Connects two peers on loopback. Returns whether rustls frames the records, at both ends alike.
+/// Connects two peers on loopback. Returns whether rustls frames the client's records.
 async fn peers_use_rustls() -> bool {
     let tls = PeerTls::new("token", Mode::Required).unwrap();
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -76,23 +77,17 @@ async fn peers_use_rustls() -> bool {
     let connector = PeerConnector::new(&tls, Protocol::Tls, Duration::from_secs(30));
     let server = async {
         let (socket, _) = listener.accept().await.unwrap();
-        accept(socket, |_| Some(tls.server_config())).await
+        TlsAcceptor::from(tls.server_config()).accept(socket).await
     };
     let (client, server) = tokio::join!(connector.dial(uri.parse().unwrap()), server);
-    let mut client = client.unwrap();
-    match (&client, server.unwrap()) {
-        (PeerConnection::Direct(PeerSocket::Tls(_)), ServerStream::Direct(mut server)) => {
-            send_byte(&mut client, &mut server).await;
-            send_byte(&mut server, &mut client).await;
-            false
-        }
-        (PeerConnection::Buffered(_), ServerStream::Buffered(mut server)) => {
-            assert!(server.get_ref().1.peer_certificates().is_some());
-            send_byte(&mut client, &mut server).await;
-            send_byte(&mut server, &mut client).await;
-            true
-        }
-        _ => panic!("the ends took different paths"),
+    let (mut client, mut server) = (client.unwrap(), server.unwrap());
+    assert!(server.get_ref().1.peer_certificates().is_some());
+    send_byte(&mut client, &mut server).await;
+    send_byte(&mut server, &mut client).await;
+    match client {
+        PeerConnection::Plain(_) => panic!("the connection has no TLS"),
+        PeerConnection::Direct(_) => false,
+        PeerConnection::Buffered(_) => true,
     }
 }
 
@@ -105,7 +100,7 @@ async fn a_process_restricted_to_rustls_never_extracts_keys() {
     restrict_to_rustls();
     assert!(peers_use_rustls().await);
     for suite in suites() {
-        assert_eq!(serves_with_rustls(suite).await, Some(true), "{suite:?}");
+        assert!(serves(suite).await, "{suite:?}");
     }
     let peer = PeerTls::new("token", Mode::Required).unwrap();
     assert!(!peer.client_config().enable_secret_extraction);
@@ -119,12 +114,11 @@ async fn a_process_restricted_to_aes_256_offers_and_accepts_nothing_else() {
     }
     let is_aes_256 = |suite: &SupportedCipherSuite| format!("{suite:?}").contains("AES_256_GCM");
     for suite in suites() {
-        assert!(serves_with_rustls(suite).await.is_some(), "{suite:?}");
+        assert!(serves(suite).await, "{suite:?}");
     }
     restrict_to_aes_256();
     for suite in suites() {
-        let expected = is_aes_256(&suite).then_some(suite.tls13().is_none());
-        assert_eq!(serves_with_rustls(suite).await, expected, "{suite:?}");
+        assert_eq!(serves(suite).await, is_aes_256(&suite), "{suite:?}");
     }
     assert!(!peers_use_rustls().await);
     let peer = PeerTls::new("token", Mode::Required).unwrap();

@@ -11,10 +11,10 @@ use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use super::{KEY_UPDATE, TlsStream};
 use crate::tls::authority::Authority;
-use crate::tls::handshake::{ServerStream, accept, connect};
+use crate::tls::handshake::{accept, connect};
 use crate::tls::peer::{SERVER_NAME, now};
 use crate::tls::record::{CONTENT_MAX, OVERHEAD};
-use crate::tls::{provider, tune};
+use crate::tls::{provider, };
 
 /// The data of the record that follows all others. A receiver that returns it is still open.
 const PROBE: &[u8] = b"the probe";
@@ -331,7 +331,7 @@ fn configs(provider: Arc<CryptoProvider>) -> Result<(Arc<ClientConfig>, Arc<Serv
         .with_no_client_auth()
         .with_single_cert(vec![certificate], key)?;
     server.send_tls13_tickets = 0;
-    tune(&mut server);
+    server.enable_secret_extraction = true;
     Ok((Arc::new(client), Arc::new(server)))
 }
 
@@ -341,10 +341,7 @@ async fn our_client(socket: DuplexStream, config: Arc<ClientConfig>) -> TlsStrea
 }
 
 async fn our_server(socket: DuplexStream, config: Arc<ServerConfig>) -> TlsStream<DuplexStream> {
-    match accept(socket, |_| Some(config)).await {
-        Ok(ServerStream::Direct(stream)) => *stream,
-        _ => unreachable!("the client connects with TLS 1.3"),
-    }
+    accept(socket, config).await.expect("a handshake")
 }
 
 fn block_on<T>(future: impl Future<Output = T>) -> T {

@@ -6,7 +6,7 @@ use rustls::ContentType;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, duplex};
 
 use super::TlsStream;
-use crate::tls::handshake::{ServerStream, accept, connect};
+use crate::tls::handshake::{accept, connect};
 use crate::tls::peer::{Mode, PeerTls, SERVER_NAME};
 use crate::tls::record::RECORD_MAX;
 
@@ -15,10 +15,7 @@ pub(super) static PEER: LazyLock<PeerTls> =
 
 /// Accepts a connection with TLS 1.3.
 pub(super) async fn serve(socket: DuplexStream) -> TlsStream<DuplexStream> {
-    match accept(socket, |_| Some(PEER.server_config())).await {
-        Ok(ServerStream::Direct(stream)) => *stream,
-        _ => unreachable!("peers connect with TLS 1.3"),
-    }
+    accept(socket, PEER.server_config()).await.expect("a handshake")
 }
 
 /// A client and its server, whose socket holds `capacity` bytes.
@@ -39,7 +36,7 @@ pub fn fuzz(input: &[u8]) {
     let runtime = tokio::runtime::Builder::new_current_thread().build();
     runtime.expect("a runtime").block_on(async {
         let socket = tokio::io::join(input, tokio::io::sink());
-        let accepted = accept(socket, |_| Some(PEER.server_config())).await;
+        let accepted = accept(socket, PEER.server_config()).await;
         assert!(accepted.is_err());
 
         let [mut client, mut server] = pair(32 * input.len() + RECORD_MAX).await;

@@ -14,10 +14,10 @@ use tokio_rustls::{TlsAcceptor, TlsConnector};
 use super::fuzz::{PEER, fuzz, pair, serve};
 use super::*;
 use crate::tls::authority::Authority;
-use crate::tls::handshake::{ServerStream, accept, connect};
+use crate::tls::handshake::{accept, connect};
 use crate::tls::peer::{Mode, PeerTls, SERVER_NAME};
 use crate::tls::record::{CONTENT_MAX, OVERHEAD, RECORD_MAX};
-use crate::tls::{accelerates_aes, provider, tune};
+use crate::tls::{accelerates_aes, provider, };
 
 fn payload(len: usize) -> Vec<u8> {
     (0..251).cycle().take(len).collect()
@@ -56,9 +56,8 @@ async fn transfer(
     assert!(tokio::join!(send, receive).1 == bytes);
 }
 
-/// A client without a certificate, and a server like that of the S3 port.
+/// A client without a certificate, and its server.
 fn configs(
-    version: &'static rustls::SupportedProtocolVersion,
     offered: CryptoProvider,
 ) -> (Arc<ClientConfig>, Arc<rustls::ServerConfig>) {
     let authority = Authority::derive("token").unwrap();
@@ -66,50 +65,42 @@ fn configs(
     let mut roots = RootCertStore::empty();
     roots.add(authority.certificate).unwrap();
     let client = ClientConfig::builder_with_provider(Arc::new(offered));
-    let client = client.with_protocol_versions(&[version]).unwrap();
+    let client = client.with_protocol_versions(&[&TLS13]).unwrap();
     let server = rustls::ServerConfig::builder_with_provider(provider());
-    let server = server.with_safe_default_protocol_versions().unwrap();
+    let server = server.with_protocol_versions(&[&TLS13]).unwrap();
     let server = server.with_no_client_auth();
     let mut server = server.with_single_cert(vec![certificate], key).unwrap();
-    tune(&mut server);
+    server.ignore_client_order = true;
+    server.enable_secret_extraction = true;
     let client = client.with_root_certificates(roots).with_no_client_auth();
     (Arc::new(client), Arc::new(server))
 }
 
 #[tokio::test]
-async fn every_suite_and_version_of_a_rustls_client_works() {
+async fn every_suite_of_a_rustls_client_works() {
     let all = rustls::crypto::aws_lc_rs::default_provider();
-    let only = |suite| CryptoProvider {
-        cipher_suites: vec![suite],
-        ..all.clone()
-    };
-    let newest = all.cipher_suites.iter().filter(|one| one.tls13().is_some());
-    let offers = newest.map(|suite| (&TLS13, only(*suite)));
-    for (version, offered) in offers.chain([(&TLS12, all.clone())]) {
-        let ((client, server), (near, far)) = (configs(version, offered), duplex(100_000));
+    for suite in all.cipher_suites.iter().filter(|one| one.tls13().is_some()) {
+        let offered = CryptoProvider {
+            cipher_suites: vec![*suite],
+            ..all.clone()
+        };
+        let ((client, server), (near, far)) = (configs(offered), duplex(100_000));
         let client = TlsConnector::from(client).connect(SERVER_NAME.try_into().unwrap(), near);
-        let (client, server) = tokio::join!(client, accept(far, |_| Some(server)));
-        let (mut client, lens) = (client.unwrap(), [100, 0, 7, 300_000, CONTENT_MAX]);
-        match server.unwrap() {
-            ServerStream::Direct(mut server) if version == &TLS13 => {
-                assert!(!server.is_certified());
-                transfer(&mut client, &mut server, &lens, 70_000).await;
-                transfer(&mut server, &mut client, &lens, 70_000).await;
-            }
-            ServerStream::Buffered(mut server) if version == &TLS12 => {
-                transfer(&mut client, &mut server, &lens, 70_000).await;
-            }
-            _ => panic!("{version:?} took the wrong path"),
-        }
+        let (client, server) = tokio::join!(client, accept(far, server));
+        let (mut client, mut server) = (client.unwrap(), server.unwrap());
+        let lens = [100, 0, 7, 300_000, CONTENT_MAX];
+        assert!(!server.is_certified());
+        transfer(&mut client, &mut server, &lens, 70_000).await;
+        transfer(&mut server, &mut client, &lens, 70_000).await;
     }
 }
 
 #[tokio::test]
 async fn the_server_chooses_its_cheapest_suite() {
     let offered = rustls::crypto::aws_lc_rs::default_provider();
-    let ((client, server), (near, far)) = (configs(&TLS13, offered), duplex(100_000));
+    let ((client, server), (near, far)) = (configs(offered), duplex(100_000));
     let client = TlsConnector::from(client).connect(SERVER_NAME.try_into().unwrap(), near);
-    let (client, _server) = tokio::join!(client, accept(far, |_| Some(server)));
+    let (client, _server) = tokio::join!(client, accept(far, server));
     let chosen = client.unwrap().get_ref().1.negotiated_cipher_suite();
     let cheapest = match accelerates_aes() {
         true => CipherSuite::TLS13_AES_128_GCM_SHA256,
@@ -118,7 +109,7 @@ async fn the_server_chooses_its_cheapest_suite() {
     assert_eq!(chosen.unwrap().suite(), cheapest);
 }
 
-/// The peers of release 2 use tokio-rustls at both ends.
+/// As with a peer that is restricted to rustls.
 #[tokio::test]
 async fn a_rustls_server_works_and_both_ends_update_their_keys() {
     let (near, far) = duplex(50_000);
@@ -162,7 +153,7 @@ async fn a_refused_client_learns_the_reason() {
     let (near, far) = duplex(100_000);
     let name = SERVER_NAME.try_into().unwrap();
     let client = connect(near, stranger.client_config(), name);
-    let (client, server) = tokio::join!(client, accept(far, |_| Some(PEER.server_config())));
+    let (client, server) = tokio::join!(client, accept(far, PEER.server_config()));
     assert!(server.is_err());
     let error = client.unwrap().read_u8().await.unwrap_err();
     assert!(matches!(cause(&error), Some(Error::AlertReceived(_))));

@@ -231,7 +231,7 @@ async fn a_handshake_has_at_most_two_change_cipher_specs() {
             reader.read_buf(&mut first).await.unwrap();
             first.extend(CHANGE_CIPHER_SPEC.repeat(inserted));
             let socket = join(Cursor::new(first).chain(reader), writer);
-            accept(socket, |_| Some(PEER.server_config())).await
+            accept(socket, PEER.server_config()).await
         };
         let client = connect(near, PEER.client_config(), SERVER_NAME.try_into().unwrap());
         let error = tokio::join!(client, server).1.err();
