@@ -22,7 +22,7 @@ const ARROWS: &[(&str, &[&str])] = &[
         &["crates/net", "crates/crypto", "crates/digest"],
     ),
     ("crates/load", &["crates/remote"]),
-    ("crates/nas", &["crates/remote"]),
+    ("crates/nas", &["crates/net", "crates/remote"]),
     ("crates/query", &[]),
     ("crates/formats", &["crates/query"]),
     (
@@ -91,6 +91,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     (
         "crates/recovery",
         &[
+            "crates/net",
             "placement",
             "crates/crypto",
             "crates/remote",

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use enfilade_meta::api::device::{DeviceStatus, FillLevel};
 use enfilade_meta::env::spawn_blocking;
+use enfilade_net::Backoff;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -124,7 +125,7 @@ pub(super) struct DeviceMonitor {
     corrupt: bool,
     /// Whether a flush fitted at the last check, with the reserve if necessary.
     can_flush: bool,
-    pause: Duration,
+    backoff: Backoff,
     mend_at: Duration,
     mended: Duration,
     reclaimer: Reclaimer,
@@ -139,7 +140,7 @@ impl DeviceMonitor {
             closed: false,
             corrupt: false,
             can_flush: true,
-            pause: PAUSE,
+            backoff: Backoff::new(PAUSE, PAUSE_MAX),
             mend_at: Duration::ZERO,
             mended: Duration::ZERO,
         }
@@ -165,10 +166,9 @@ impl DeviceMonitor {
             return;
         }
         if !self.closed && now.saturating_sub(self.mended) > PAUSE_MAX {
-            self.pause = PAUSE;
+            self.backoff.reset();
         }
-        self.mend_at = now.saturating_add(self.pause);
-        self.pause = self.pause.saturating_mul(2).min(PAUSE_MAX);
+        self.mend_at = now.saturating_add(self.backoff.failed());
         tracing::warn!(why, "metadata replicas stopped; reopening the store");
         self.closed = true;
         let how = self.how_to_reopen(service, &why).await;

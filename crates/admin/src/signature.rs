@@ -8,8 +8,7 @@
 use std::collections::BTreeSet;
 use std::time::Instant;
 
-use anyhow::{Context as _, Result, ensure};
-use base64::Engine as _;
+use anyhow::{Context as _, Result};
 use enfilade_host::credentials::RootCredentials;
 use enfilade_meta::env::Env;
 use hmac::{Hmac, KeyInit as _, Mac as _};

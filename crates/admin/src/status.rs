@@ -28,7 +28,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 use std::sync::Arc;
 
-use enfilade_host::plural::duration;
 use enfilade_meta::api::class::ClassCatalog;
 use enfilade_meta::api::clocks::ClockReadings;
 use enfilade_meta::api::device::DeviceStatus;

@@ -164,7 +164,10 @@ impl Objects {
     }
 
     pub(crate) async fn head(&self, s3: &S3Client, index: u32) -> Result<(), RemoteError> {
-        s3.head(&key(index), None).await.map(drop).map_err(RemoteError::from)
+        s3.head(&key(index), None)
+            .await
+            .map(drop)
+            .map_err(RemoteError::from)
     }
 
     /// Lists the first page. A short page is an error, because it would inflate the rate.

@@ -17,7 +17,6 @@ use enfilade_crypto::tls::peer::{PeerTls, Protocol, Rejection};
 use enfilade_placement::{ClusterId, EnclosureId, Incarnation, PartitionId, Topology};
 use http::header::AUTHORIZATION;
 use http::{Extensions, HeaderMap, HeaderValue};
-use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use serde::{Serialize, de::DeserializeOwned};
 use subtle::ConstantTimeEq;

@@ -9,6 +9,7 @@ use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 
+use enfilade_net::Backoff;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
@@ -103,7 +104,7 @@ async fn supervise(
     clock: Arc<dyn Clock>,
     stop: CancellationToken,
 ) {
-    let mut backoff = BACKOFF_MIN;
+    let mut backoff = Backoff::new(BACKOFF_MIN, BACKOFF_MAX);
     loop {
         let started = clock.now();
         // The factory is called inside the future so that its own panics are caught too.
@@ -113,15 +114,14 @@ async fn supervise(
         };
         report_panic(name, payload);
         if clock.now().saturating_sub(started) >= BACKOFF_MAX {
-            backoff = BACKOFF_MIN;
+            backoff.reset();
         }
         let _pending = PendingRestart::new(name);
         tokio::select! {
             biased;
             () = stop.cancelled() => return,
-            () = clock.sleep(backoff) => {}
+            () = clock.sleep(backoff.failed()) => {}
         }
-        backoff = (backoff * 2).min(BACKOFF_MAX);
     }
 }
 

@@ -9,6 +9,7 @@ use std::thread;
 use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Context as _, Result, anyhow, ensure};
+use enfilade_net::Backoff;
 use fuser::{Session, SessionACL};
 use serde_json::{Value, json};
 
@@ -353,7 +354,7 @@ fn attend(volume: &Volume, mount_point: &Path, is_silent: &AtomicBool) -> Result
 fn discover(volume: &Volume, routes: &Routes, folder: &Folder) -> Result<()> {
     let mut known = folder.addresses();
     // A cluster that has just started does not know all its processes yet.
-    let mut pause = Duration::from_secs(1);
+    let mut backoff = Backoff::new(Duration::from_secs(1), DISCOVERY_INTERVAL);
     while volume.config.discovery != Discovery::Off && !volume.is_fenced() {
         if let Ok(newer) = volume.cluster.addresses().map(|it| known.updated(it))
             && newer != known
@@ -363,8 +364,7 @@ fn discover(volume: &Volume, routes: &Routes, folder: &Folder) -> Result<()> {
                 known = newer;
             }
         }
-        thread::sleep(pause);
-        pause = (2 * pause).min(DISCOVERY_INTERVAL);
+        thread::sleep(backoff.failed());
     }
     Ok(())
 }

@@ -4,6 +4,7 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use enfilade_net::Backoff;
 use parking_lot::Mutex;
 
 use crate::backing::Place;
@@ -136,8 +137,8 @@ impl Pending {
         }
         self.with(due.id, |change| {
             change.failures = if has_failed { change.failures + 1 } else { 0 };
-            let pause = RETRY_MIN.saturating_mul(1 << change.failures.min(16));
-            (change.retry_at, change.is_taken) = (self.after(pause.min(RETRY_MAX)), false);
+            let pause = Backoff::new(RETRY_MIN, RETRY_MAX).after(change.failures);
+            (change.retry_at, change.is_taken) = (self.after(pause), false);
         });
     }
 

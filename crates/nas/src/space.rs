@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::SeqCst};
 use std::time::Duration;
 
 use anyhow::Result;
+use enfilade_net::Backoff;
 use parking_lot::Mutex;
 use rustix::io::Errno;
 
@@ -177,7 +178,7 @@ impl Volume {
     pub(crate) fn keep_space(&self) -> Result<()> {
         let space = &self.space;
         let mut retry = self.clock.elapsed();
-        let mut pause = Duration::ZERO;
+        let mut backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(5));
         loop {
             self.clock.sleep(5 * POLL);
             let is_wanted = space.is_wanted.load(SeqCst);
@@ -188,8 +189,8 @@ impl Volume {
             if self.excess(self.settings.high, 0) == 0 {
                 space.is_stuck.store(false, SeqCst);
                 space.has_failed.store(false, SeqCst);
-                (retry, pause, *space.obstacle.lock()) =
-                    (self.clock.elapsed(), Duration::ZERO, None);
+                (retry, *space.obstacle.lock()) = (self.clock.elapsed(), None);
+                backoff.reset();
                 self.keep_ballast(true);
             } else if is_wanted || self.clock.elapsed() >= retry {
                 let began = self.clock.elapsed();
@@ -205,7 +206,7 @@ impl Volume {
                         .get_or_insert_with(|| others.to_owned());
                 }
                 // A fruitless walk of a large tree must not run all the time.
-                pause = (2 * pause).clamp(Duration::from_millis(250), Duration::from_secs(5));
+                let pause = backoff.failed();
                 retry = self.clock.elapsed()
                     + pause.max((self.clock.elapsed() - began).min(Duration::from_secs(60)));
                 if !is_stuck {

@@ -1,6 +1,7 @@
-//! The TCP sockets of Enfilade. They are tokio's own types, except in test builds, where a
-//! simulation can replace the network.
+//! TCP sockets, and the pauses between retries. The sockets are tokio's own types, except in test
+//! builds, where a simulation can replace the network.
 
+mod backoff;
 #[cfg(feature = "test-util")]
 pub mod simulated;
 
@@ -9,6 +10,7 @@ use std::time::Duration;
 use hyper_util::client::legacy::connect::HttpConnector;
 use tokio::net::TcpStream;
 
+pub use self::backoff::Backoff;
 #[cfg(feature = "test-util")]
 pub use self::simulated::{Connector, Listener, Stream};
 

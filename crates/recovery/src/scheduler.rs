@@ -12,6 +12,7 @@ use enfilade_meta::api::MetadataClient;
 use enfilade_meta::api::root::RootView;
 use enfilade_meta::env::{self, Env};
 use enfilade_meta::workers::Supervisor;
+use enfilade_net::Backoff;
 use enfilade_placement::{DriveState, EnclosureId};
 use enfilade_storage_node::server::StorageNode;
 use tokio::sync::{Mutex, watch};
@@ -100,7 +101,7 @@ impl Scheduler {
             stop: stop.clone(),
             not_before: Duration::ZERO,
             env,
-            retry: SCAN_PERIOD,
+            retry: Backoff::new(SCAN_PERIOD, RETRY_MAX),
         };
         workers.spawn("metadata_backup", move || worker.clone().run());
         Self {
@@ -137,8 +138,7 @@ struct Worker {
     stop: CancellationToken,
     /// No backup begins before this monotonic time.
     not_before: Duration,
-    /// The delay after the next failure.
-    retry: Duration,
+    retry: Backoff,
 }
 
 impl Worker {
@@ -207,16 +207,14 @@ impl Worker {
         let delay = match taken.and_then(|()| self.replicate(&stores, &view)) {
             // Backups that are slow for their interval run at most half of the time.
             Ok(()) => {
-                self.retry = SCAN_PERIOD;
+                self.retry.reset();
                 clock.now().saturating_sub(began)
             }
             Err(error) => {
                 let (enclosure, error) = (identity.enclosure.to_string(), format!("{error:#}"));
                 tracing::warn!(enclosure, error, "metadata backup failed; will retry");
                 metrics::FAILURES.with_label_values(&[&enclosure]).inc();
-                let delay = self.retry;
-                self.retry = (delay * 2).min(RETRY_MAX);
-                delay.min(interval)
+                self.retry.failed().min(interval)
             }
         };
         self.not_before = clock.now() + delay;
@@ -294,7 +292,7 @@ impl Worker {
         let expected = older.first().map_or(0, Backup::bytes);
         make_space(store, expected, older, retention)?;
         // After many failures it is tried anyway: the metadata may have shrunk.
-        if store.space() < expected && self.retry < RETRY_MAX {
+        if store.space() < expected && self.retry.upcoming() < RETRY_MAX {
             return Err(NoSpace).context(format!("cannot write a backup to drive {drive}"));
         }
         let folders = folders(stores);

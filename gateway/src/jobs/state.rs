@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use enfilade_meta::api::work::{ScanCursor, TASK_STATE_MAX, Task};
+use enfilade_net::Backoff;
 use serde::{Deserialize, Serialize};
 
 use super::aside::Aside;
@@ -263,7 +264,7 @@ impl TaskState {
 
     /// Schedules the next attempt, each time twice as late.
     pub(super) fn delay(&mut self, longest: Duration, now_ms: u64) {
-        let delay = (BACKOFF_MIN * (1 << self.retries.min(16))).min(longest);
+        let delay = Backoff::new(BACKOFF_MIN, longest).after(self.retries);
         self.retries = self.retries.saturating_add(1);
         self.retry_at_ms = now_ms + delay.as_millis() as u64;
     }

@@ -15,8 +15,8 @@ use tokio::task::JoinSet;
 
 use super::{JobError, Shape, TaskContext};
 use crate::store::remotes::Tally;
-use crate::store::tier::backoff::{Backoff, PATIENCE};
 use crate::store::tier::format::crc64;
+use crate::store::tier::patience::{PATIENCE, Patience};
 use crate::store::tier::transfers::{Memory, STREAMS_MAX};
 
 /// The pieces that a transfer begins with. Each success allows one more, and a failure only one.
@@ -51,8 +51,8 @@ pub(crate) trait Pieces: Send {
 
 impl TaskContext {
     /// The backoff of a transfer that this task makes.
-    pub(crate) fn backoff(&self) -> Backoff {
-        Backoff::new(match self.shape {
+    pub(crate) fn backoff(&self) -> Patience {
+        Patience::new(match self.shape {
             Shape::Drain(_) => QUEUE_PATIENCE,
             Shape::Scan | Shape::Single => PATIENCE,
         })
@@ -64,7 +64,7 @@ impl TaskContext {
     /// `error`, once the transfer is to be given up; `Interrupted` if the task is stopped.
     pub(crate) async fn wait_out(
         &self,
-        backoff: &mut Backoff,
+        backoff: &mut Patience,
         error: JobError,
     ) -> Result<(), JobError> {
         let env = &self.store().env;

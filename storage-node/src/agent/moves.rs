@@ -21,6 +21,7 @@ use enfilade_meta::api::moves::{Flip, Intent, Reason, Stage, may_move};
 use enfilade_meta::api::qos::BuiltIn;
 use enfilade_meta::api::root::{LedgerRange, RootCommand, RootRefusal, RootReply};
 use enfilade_meta::bugs::Bug;
+use enfilade_net::Backoff;
 use enfilade_placement::{DriveId, IntentId, Volume, VolumeState};
 use tokio::task::{AbortHandle, JoinSet};
 
@@ -206,7 +207,7 @@ fn note(
             tracing::warn!(intent = %id, %error, "shard move failed; retrying");
             context.node.host().metrics.repair.put_off.inc();
             let tries = later.get(&id).map_or(0, |(_, tries)| *tries);
-            let pause = (AGAIN * 2u32.saturating_pow(tries)).min(AGAIN_MAX);
+            let pause = Backoff::new(AGAIN, AGAIN_MAX).after(tries);
             later.insert(id, (now + pause, tries + 1));
         }
     }

@@ -22,6 +22,7 @@ use std::time::Duration;
 use enfilade_meta::api::damage;
 use enfilade_meta::api::error::MetadataError;
 use enfilade_meta::api::root::{LedgerQuery, LedgerRange, LedgerRow, RootCommand};
+use enfilade_net::Backoff;
 use enfilade_placement::{BlobId, Volume, VolumeId, VolumeState};
 use futures::FutureExt;
 use futures::stream::{self, StreamExt};
@@ -97,7 +98,7 @@ pub(super) fn catch_panic(
 }
 
 /// The next retry time and the current backoff of each shard.
-type RetrySchedule = BTreeMap<ShardKey, (Duration, Duration)>;
+type RetrySchedule = BTreeMap<ShardKey, (Duration, u32)>;
 
 /// A shard under repair.
 pub(super) struct ShardRepair {
@@ -206,9 +207,9 @@ async fn repair_rows(
             Err(error) => {
                 tracing::warn!(?key, %error, "shard repair incomplete; retrying");
                 context.node.host().metrics.repair.put_off.inc();
-                let last = later.get(&key).map_or(AGAIN / 2, |(_, put_off)| *put_off);
-                let put_off = (last * 2).min(AGAIN_MAX);
-                later.insert(key, (now + put_off, put_off));
+                let tries = later.get(&key).map_or(0, |(_, tries)| *tries);
+                let pause = Backoff::new(AGAIN, AGAIN_MAX).after(tries);
+                later.insert(key, (now + pause, tries + 1));
             }
         }
     }

@@ -7,15 +7,12 @@ use std::sync::Arc;
 use rustls::client::{ClientConnectionData, UnbufferedClientConnection};
 use rustls::kernel::KernelConnection;
 use rustls::pki_types::ServerName;
-use rustls::server::{Accepted, Acceptor, ServerConnectionData, UnbufferedServerConnection};
+use rustls::server::{ServerConnectionData, UnbufferedServerConnection};
 use rustls::unbuffered::{
     ConnectionState, EncodeError, EncodeTlsData, UnbufferedConnectionCommon, UnbufferedStatus,
 };
-use rustls::{
-    ClientConfig, Error, ExtractedSecrets, InvalidMessage, ProtocolVersion, ServerConfig,
-};
+use rustls::{ClientConfig, Error, ExtractedSecrets, InvalidMessage, ServerConfig};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
-use tokio_rustls::server::StartHandshake;
 
 use super::record::{HANDSHAKE_MAX, record_len};
 use super::stream::{TlsStream, invalid_data};
@@ -46,7 +43,6 @@ pub(super) async fn connect<S: AsyncRead + AsyncWrite + Unpin>(
     let session = UnbufferedClientConnection::new(config, name).map_err(invalid_data)?;
     Handshake::new(session).finish(socket).await
 }
-
 
 /// Appends the next bytes of the socket to `incoming`.
 async fn receive<S: AsyncRead + Unpin>(socket: &mut S, incoming: &mut Vec<u8>) -> io::Result<()> {

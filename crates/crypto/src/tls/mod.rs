@@ -88,4 +88,3 @@ fn accelerates_aes() -> bool {
         _ => false,
     }
 }
-

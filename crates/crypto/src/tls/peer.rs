@@ -15,9 +15,9 @@ use rustls::{ClientConfig, RootCertStore, ServerConfig};
 use serde::{Deserialize, Serialize};
 use subtle::ConstantTimeEq as _;
 
-use super::restrictions::is_rustls_only;
 use super::authority::Authority;
-use super::{TlsError, provider, };
+use super::restrictions::is_rustls_only;
+use super::{TlsError, provider};
 
 /// The name in every process's certificate. It selects peer TLS on the admin port.
 pub const SERVER_NAME: &str = "peer.enfilade.internal";

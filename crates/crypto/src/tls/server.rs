@@ -9,7 +9,7 @@ use rustls::ServerConfig;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 
 use super::pem::Pem;
-use super::{TlsError, provider, };
+use super::{TlsError, provider};
 
 /// A certificate and key from PEM files. Clones share them, and see every reload.
 #[derive(Clone)]

@@ -4,20 +4,18 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio_rustls::TlsAcceptor;
-use hyper_rustls::MaybeHttpsStream;
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ServerConfig};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
+use tokio_rustls::TlsAcceptor;
 use tokio_rustls::TlsConnector;
-use tower::ServiceExt as _;
 
-use super::handshake;
 use super::authority::{Authority, VALIDITY};
-use super::connector::{PeerConnector, };
-use super::peer::{self, Mode, PeerTls, Protocol, Rejection, SERVER_NAME};
+use super::connector::PeerConnector;
+use super::handshake;
+use super::peer::{self, Mode, PeerTls, Rejection, SERVER_NAME};
 use super::server::ServerTls;
 use super::{TlsError, client};
 

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::io;
 
 use csv_core::{ReadFieldResult, ReaderBuilder};
+use encoding_rs::{UTF_16LE, WINDOWS_1252};
 use serde::de::IgnoredAny;
 
 use super::kind::{Format, Kind};
@@ -17,8 +18,6 @@ const DELIMITERS: [u8; 4] = *b"|,;\t";
 const WIDE_SAMPLE: u64 = 4 * BLOCK;
 /// The header must be among this many first records. Titles and comments may precede it.
 const LEADING_MAX: usize = 32;
-/// The characters of Windows-1252 from 0x80 to 0x9f. The others are those of Latin-1.
-const WINDOWS_1252: &str = "€\u{fffd}‚ƒ„…†‡ˆ‰Š‹Œ\u{fffd}Ž\u{fffd}\u{fffd}‘’“”•–—˜™š›œ\u{fffd}žŸ";
 
 pub(super) fn describe(file: &mut Reader, found: &mut Extracted) -> io::Result<()> {
     let mut sample = file.bytes(0..file.size(), BLOCK)?;
@@ -61,13 +60,8 @@ pub(super) fn describe(file: &mut Reader, found: &mut Extracted) -> io::Result<(
 
 /// Decodes the start of a file, or returns `None` if it is not text.
 pub(super) fn decode(bytes: &[u8]) -> Option<String> {
-    let utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
-        let units: Vec<u16> = bytes.as_chunks().0.iter().map(|&two| unit(two)).collect();
-        String::from_utf16_lossy(&units)
-    };
     let text = match bytes {
-        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
+        [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => UTF_16LE.decode(bytes).0.into_owned(),
         // No text starts with this byte, but JPEG and MP3 files do.
         [0xff, ..] => return None,
         // Most binary files are known before they are decoded.
@@ -89,11 +83,7 @@ pub(super) fn decode_bytes(bytes: &[u8]) -> Cow<'_, str> {
     if is_utf8 {
         return String::from_utf8_lossy(bytes);
     }
-    let character = |&byte: &u8| match byte {
-        0x80..=0x9f => WINDOWS_1252.chars().nth(usize::from(byte - 0x80)),
-        _ => Some(char::from(byte)),
-    };
-    bytes.iter().filter_map(character).collect()
+    WINDOWS_1252.decode_without_bom_handling(bytes).0
 }
 
 fn json(text: &str, is_whole: bool) -> Option<Kind> {

@@ -1,5 +1,6 @@
 //! Leader discovery, retries with backoff, and request timeouts.
 
+use enfilade_net::Backoff;
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::Duration;
@@ -98,7 +99,7 @@ pub struct Client<T> {
 /// The deadline and backoff state of one API call.
 pub(super) struct RetryState {
     end: Duration,
-    pause: Duration,
+    backoff: Backoff,
     turn: usize,
     hints: u32,
     /// Set once an attempt may have been applied.
@@ -125,7 +126,7 @@ impl<T: Transport> Client<T> {
     pub(super) fn effort(&self) -> RetryState {
         RetryState {
             end: self.env.clock.now().saturating_add(self.settings.total),
-            pause: self.settings.pause,
+            backoff: Backoff::new(self.settings.pause, self.settings.pause_max),
             turn: 0,
             hints: 0,
             uncertain: None,
@@ -238,14 +239,12 @@ impl<T: Transport> Client<T> {
             };
             return Err(effort.uncertain.take().unwrap_or(last));
         }
-        let half = u64::try_from(effort.pause.as_micros() / 2).unwrap_or(u64::MAX);
-        let jitter = self.env.random.next_u64() % half.max(1);
-        let pause = Duration::from_micros(half.saturating_add(jitter));
+        let random = self.env.random.next_u64();
+        let pause = effort.backoff.failed_with_jitter(random);
         self.env
             .clock
             .sleep(pause.min(effort.end.saturating_sub(now)))
             .await;
-        effort.pause = effort.pause.saturating_mul(2).min(self.settings.pause_max);
         Ok(())
     }
 

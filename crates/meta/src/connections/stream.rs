@@ -7,13 +7,13 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use tokio_rustls::rustls::server::Acceptor;
-use tokio_rustls::LazyConfigAcceptor;
-use tokio::io::BufReader;
 use enfilade_crypto::tls::peer::PeerTls;
-use enfilade_crypto::tls::{self, ServerConfig, };
+use enfilade_crypto::tls::{self, ServerConfig};
 use futures::FutureExt as _;
+use tokio::io::BufReader;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio_rustls::LazyConfigAcceptor;
+use tokio_rustls::rustls::server::Acceptor;
 use tokio_rustls::server::TlsStream;
 use tonic::transport::server::Connected;
 

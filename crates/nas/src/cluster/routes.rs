@@ -7,12 +7,13 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use futures::TryFutureExt as _;
-use enfilade_remote::RemoteFailure;
 use anyhow::{Context as _, Result, anyhow};
 use bytes::Bytes;
+use enfilade_net::Backoff;
+use enfilade_remote::RemoteFailure;
 use enfilade_remote::s3::{Cursor, Page, S3Client};
 use enfilade_remote::{Credentials, Endpoint, Location, RemoteError};
+use futures::TryFutureExt as _;
 use futures::TryStreamExt as _;
 use futures::future::BoxFuture;
 use http::HeaderMap;
@@ -114,7 +115,7 @@ impl<T: Clone> Pool<T> {
     /// Repeats a request until it gets a response, or the deadline has passed.
     async fn persist<R, F: Future<Output = Reply<R>>>(&self, call: impl Fn(T) -> F) -> Reply<R> {
         let began = Instant::now();
-        let mut retry = Retry::default();
+        let mut retry = Retry::new();
         loop {
             let (url, client) = self.current();
             let cause = match call(client).await {
@@ -140,21 +141,27 @@ impl<T: Clone> Pool<T> {
 }
 
 /// Counts the failures of one request.
-#[derive(Default)]
 struct Retry {
     failures: usize,
-    pause: Duration,
+    backoff: Backoff,
 }
 
 impl Retry {
+    const fn new() -> Self {
+        Self {
+            failures: 0,
+            backoff: Backoff::new(PAUSE_MIN, PAUSE_MAX),
+        }
+    }
+
     /// The pause before the next attempt, which is zero until each of `addresses` has failed.
     fn failed(&mut self, addresses: usize) -> Duration {
         self.failures += 1;
         if self.failures < addresses {
             return Duration::ZERO;
         }
-        (self.failures, self.pause) = (0, (2 * self.pause).clamp(PAUSE_MIN, PAUSE_MAX));
-        self.pause
+        self.failures = 0;
+        self.backoff.failed()
     }
 }
 
@@ -223,7 +230,7 @@ impl Routes {
     ) -> Result<()> {
         let (version, etag) = (Some(object.version.as_str()), Some(object.etag.as_str()));
         let began = Instant::now();
-        let mut retry = Retry::default();
+        let mut retry = Retry::new();
         loop {
             let (url, s3) = self.gateways.current();
             let attempt = async {

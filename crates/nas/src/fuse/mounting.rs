@@ -15,8 +15,8 @@ use sha2::{Digest as _, Sha256};
 use crate::filesystem::{linux, sys};
 use crate::volume::Volume;
 
-/// Mounts without fuser's help, which would unmount the path again when the session ends. Returns
-/// the descriptor of the requests.
+/// Mounts without fuser's help, which cannot mount a `fuseblk`. Returns the descriptor of the
+/// requests.
 pub(crate) fn mount(volume: &Volume, mount_point: &Path) -> Result<File> {
     let requests = File::options().read(true).write(true).open("/dev/fuse")?;
     let data = CString::new(format!(

@@ -1,5 +1,7 @@
 //! The detection of the text encoding, and the conversion of UTF-16 to UTF-8.
 
+use encoding_rs::{Decoder, DecoderResult, UTF_16BE, UTF_16LE};
+
 use crate::{Error, Result};
 
 /// The number of bytes at the start of a text that decide its encoding.
@@ -11,11 +13,7 @@ pub(super) enum Encoding {
     /// Too few bytes have arrived to tell.
     Unknown(Vec<u8>),
     Utf8,
-    Utf16 {
-        big_endian: bool,
-        /// The bytes of an incomplete character.
-        pending: Vec<u8>,
-    },
+    Utf16(Decoder),
 }
 
 impl Default for Encoding {
@@ -45,28 +43,16 @@ impl Encoding {
             *self = Self::detect(&start, delimits_with_nul)?;
             text.extend_from_slice(&start);
         }
-        let Self::Utf16 {
-            big_endian,
-            pending,
-        } = self
-        else {
+        let Self::Utf16(decoder) = self else {
             return Ok(());
         };
-        pending.extend(text.drain(from..));
-        let unit = if *big_endian {
-            u16::from_be_bytes
-        } else {
-            u16::from_le_bytes
-        };
-        let mut used = 0;
-        for character in char::decode_utf16(pending.as_chunks().0.iter().map(|pair| unit(*pair))) {
-            let Ok(character) = character else { break };
-            used += 2 * character.len_utf16();
-            text.extend_from_slice(character.encode_utf8(&mut [0; 4]).as_bytes());
-        }
-        pending.drain(..used);
-        // Every valid character fits in four bytes.
-        if pending.len() >= 4 || (last && !pending.is_empty()) {
+        let units = text.split_off(from);
+        let room = decoder.max_utf8_buffer_length_without_replacement(units.len());
+        text.resize(from + room.expect("the text fits in memory"), 0);
+        let (result, _, written) =
+            decoder.decode_to_utf8_without_replacement(&units, &mut text[from..], last);
+        text.truncate(from + written);
+        if result != DecoderResult::InputEmpty {
             return Err(invalid(
                 "the UTF-16 text has an incomplete character; save the file again as UTF-8",
             ));
@@ -85,10 +71,8 @@ impl Encoding {
             [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => {
                 Err(invalid("the text is UTF-32; convert the object to UTF-8"))
             }
-            [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => Ok(Self::Utf16 {
-                big_endian: start[0] == 0xfe,
-                pending: Vec::new(),
-            }),
+            [0xff, 0xfe, ..] => Ok(Self::Utf16(UTF_16LE.new_decoder_without_bom_handling())),
+            [0xfe, 0xff, ..] => Ok(Self::Utf16(UTF_16BE.new_decoder_without_bom_handling())),
             _ if !delimits_with_nul && start.iter().take(SIGNATURE_BYTES).any(|&b| b == 0) => {
                 Err(invalid(
                     "the text has a zero byte at its start, so it is binary data or UTF-16 \

@@ -230,7 +230,7 @@ impl Scanner {
 
     /// Makes one pass over the unread text.
     fn evaluate(&mut self, out: &mut Vec<u8>) -> Result<()> {
-        if self.range.is_some() && matches!(self.encoding, Encoding::Utf16 { .. }) {
+        if self.range.is_some() && matches!(self.encoding, Encoding::Utf16(_)) {
             return Err(unsupported_range("UTF-16 text"));
         }
         let known = !matches!(self.encoding, Encoding::Unknown(_));
@@ -324,8 +324,7 @@ impl Scanner {
     /// Adds the number and the offset of the next record to an error.
     fn locate(&self, error: &Error) -> Error {
         let offset = self.text_offset + self.read as u64;
-        let decoded =
-            self.decompressor.is_some() || matches!(self.encoding, Encoding::Utf16 { .. });
+        let decoded = self.decompressor.is_some() || matches!(self.encoding, Encoding::Utf16(_));
         let note = match &self.range {
             _ if decoded => " of the decoded text",
             Some(range) if range.start > 0 => "; records are counted from the scan range",

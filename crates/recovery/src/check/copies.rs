@@ -65,7 +65,11 @@ impl Copies {
             Some(Client::Tier(store)) => tiering::find_copy(&store, &copy.name).await,
             Some(Client::Source(source)) => {
                 let version = (!copy.name.is_empty()).then_some(copy.name.as_str());
-                source.head(key, version).await.map(drop)
+                source
+                    .head(key, version)
+                    .await
+                    .map(drop)
+                    .map_err(RemoteError::from)
             }
             None => return DataState::Unreachable,
         };

@@ -18,6 +18,7 @@ use enfilade_meta::api::query::PAGE_MAX;
 use enfilade_meta::api::record::Place;
 use enfilade_meta::api::work::{Item, Queue, ScannedVersion};
 use enfilade_meta::backup::journal::{Frame, Journal, Segment};
+use enfilade_net::Backoff;
 use enfilade_placement::{BucketId, PartitionId, VolumeId, VolumeState};
 use futures::stream::{self, StreamExt as _, TryStreamExt as _};
 
@@ -74,13 +75,12 @@ impl DriveJournal {
         self.round(&mut output, &mut synced).await;
         let finished = OnceLock::new();
         let snapshot = async {
-            let mut pause = RETRY;
+            let mut backoff = Backoff::new(RETRY, SNAPSHOT_RETRY_MAX);
             let bytes = loop {
                 match self.snapshot().await {
                     Ok(bytes) => break bytes,
-                    Err(error) => self.pause_after(&error, pause).await,
+                    Err(error) => self.pause_after(&error, backoff.failed()).await,
                 }
-                pause = (pause * 2).min(SNAPSHOT_RETRY_MAX);
             };
             let removed = self.remove(earlier).await;
             finished.get_or_init(|| (bytes, clock.now()));

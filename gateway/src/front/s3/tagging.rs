@@ -4,6 +4,7 @@ use enfilade_meta::api::extension::Amendment;
 use enfilade_meta::api::record::ObjectRecord;
 use enfilade_meta::api::root::Bucket;
 use http::{HeaderMap, StatusCode};
+use s3s::dto::CreateBucketInput;
 use s3s::dto::{
     DeleteBucketTaggingInput, DeleteBucketTaggingOutput, DeleteObjectTaggingInput,
     DeleteObjectTaggingOutput, GetBucketTaggingInput, GetBucketTaggingOutput,
@@ -41,15 +42,25 @@ fn parse_document(xml: &[u8], max: usize) -> S3Result<Tags> {
     parse_set(root.only(&["TagSet"])?.required("TagSet")?, max)
 }
 
-/// The tags in the body of `CreateBucket`, which s3s skips.
-pub(super) fn of_new_bucket(body: &[u8]) -> S3Result<Tags> {
-    if !body.windows(3).any(|word| word == b"Tag") {
-        return Ok(Tags::new());
+/// The tags in the body of `CreateBucket`.
+pub(super) fn of_new_bucket(input: &CreateBucketInput) -> S3Result<Tags> {
+    let config = input.create_bucket_configuration.as_ref();
+    let mut tags = Tags::new();
+    for tag in config
+        .and_then(|config| config.tags.as_ref())
+        .into_iter()
+        .flatten()
+    {
+        let (Some(key), Some(value)) = (&tag.key, &tag.value) else {
+            return Err(errors::error(
+                S3ErrorCode::MalformedXML,
+                "Tag needs a Key and a Value",
+            ));
+        };
+        insert(&mut tags, key, value, BUCKET_TAGS_MAX)
+            .map_err(|problem| errors::error(S3ErrorCode::InvalidTag, format!("Tag {problem}")))?;
     }
-    let root = Element::parse(body, "CreateBucketConfiguration")?;
-    let root = root.only(&["LocationConstraint", "Tags"])?;
-    let tags = root.optional("Tags", |set| parse_set(set, BUCKET_TAGS_MAX))?;
-    Ok(tags.unwrap_or_default())
+    Ok(tags)
 }
 
 fn parse_set(set: &Element, max: usize) -> S3Result<Tags> {

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use enfilade_net::Backoff;
 use enfilade_placement::{DriveId, Volume};
 use enfilade_storage_node::api::append::{AppendHeader, AppendRequest, FragmentHeader};
 use enfilade_storage_node::api::error::{Remedy, ShardError};
@@ -163,7 +164,7 @@ async fn append_member(
         inner.appends.append_late_after(&inner.settings),
     );
     let until = began + given;
-    let (mut pause, mut resent) = (BUSY_PAUSE, false);
+    let (mut backoff, mut resent) = (Backoff::new(BUSY_PAUSE, given), false);
     loop {
         let left = until.saturating_sub(clock.now());
         let append = within(clock, left, client.append(request.clone()));
@@ -178,9 +179,8 @@ async fn append_member(
         let invalid = matches!(error, ShardError::Invalid(_));
         if invalid && !resent {
             resent = true;
-        } else if error.remedy() == Remedy::Wait && clock.now() + pause < until {
-            clock.sleep(pause).await;
-            pause *= 2;
+        } else if error.remedy() == Remedy::Wait && clock.now() + backoff.upcoming() < until {
+            clock.sleep(backoff.failed()).await;
         } else {
             if clock.now() >= until {
                 inner.appends.observe(given);

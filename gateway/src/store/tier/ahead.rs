@@ -15,8 +15,8 @@ use futures::{StreamExt as _, TryStreamExt as _};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
-use super::backoff::Backoff;
 use super::format::{BLOCK_LEN, CHUNK_LEN};
+use super::patience::Patience;
 use super::transfers::STREAMS_MAX;
 use crate::path::types::TierError;
 use crate::store::Store;
@@ -42,7 +42,7 @@ pub(super) fn read_patiently(
     let state = (
         blocks,
         range,
-        Backoff::new(patience.unwrap_or_default()),
+        Patience::new(patience.unwrap_or_default()),
         env,
         open,
     );

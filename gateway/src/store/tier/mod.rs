@@ -1,10 +1,10 @@
 //! The copies of versions on tiers and in adopted buckets: their format, and reads from them.
 
 mod ahead;
-pub(crate) mod backoff;
 pub(crate) mod format;
 pub(crate) mod lift;
 pub(crate) mod pack;
+pub(crate) mod patience;
 pub(crate) mod read;
 mod seal;
 pub(crate) mod shared;

@@ -5,13 +5,13 @@
 
 use std::collections::BTreeSet;
 
-use enfilade_remote::RemoteFailure;
 use bytes::Bytes;
 use enfilade_crypto::DataKey;
 use enfilade_meta::api::document::OBJECT_LOCK;
 use enfilade_meta::api::extension::{Encryption, KeySource};
 use enfilade_meta::api::record::Lock;
 use enfilade_remote::RemoteError;
+use enfilade_remote::RemoteFailure;
 use enfilade_remote::s3::{Entry, S3Client};
 use http::HeaderMap;
 

@@ -176,7 +176,12 @@ impl Source {
         if entry.etag.is_empty() {
             return unreadable("the listing gives no ETag, so reads could not detect a change");
         }
-        let headers = match self.client.head(key, version).await.map_err(RemoteError::from) {
+        let headers = match self
+            .client
+            .head(key, version)
+            .await
+            .map_err(RemoteError::from)
+        {
             Ok(headers) if is_unchanged(entry, &headers) => headers,
             Ok(_) | Err(RemoteError::NotFound(_)) => return Ok(None),
             Err(error) => return Err(classify(error)),
@@ -184,7 +189,12 @@ impl Source {
         let is_archived = ARCHIVE_CLASSES.contains(&entry.class.as_str())
             || headers.contains_key("x-amz-archive-status");
         if is_archived && entry.len > 0 {
-            match self.client.get(key, version, Some(0..1), None).await.map_err(RemoteError::from) {
+            match self
+                .client
+                .get(key, version, Some(0..1), None)
+                .await
+                .map_err(RemoteError::from)
+            {
                 Ok(_) => {}
                 Err(error @ RemoteError::Unavailable(_)) => return Err(error.into()),
                 Err(_) => return unreadable("it is archived; restore it at the source"),
@@ -202,7 +212,12 @@ impl Source {
         let (key, version) = (entry.key.as_str(), entry.version.as_deref());
         let count = headers.get("x-amz-tagging-count");
         let is_tagged = count.is_some_and(|count| count != "0");
-        let tags = match self.client.tags(key, version).await.map_err(RemoteError::from) {
+        let tags = match self
+            .client
+            .tags(key, version)
+            .await
+            .map_err(RemoteError::from)
+        {
             Ok(tags) => tags.into_iter().collect(),
             Err(RemoteError::Denied(_) | RemoteError::Rejected(_)) if !is_tagged => {
                 let note = "the source refuses GetObjectTagging, so tags may be missing";

@@ -17,7 +17,7 @@ use crate::path::types::ReadStream;
 use crate::store::quota::{self, Addition};
 use crate::store::rules::lock::Configuration;
 use crate::store::targets::Route;
-use crate::store::tier::backoff::PATIENCE;
+use crate::store::tier::patience::PATIENCE;
 use crate::store::tier::read::read_patiently;
 use crate::store::{Change, Creation, StoreError, Write, class};
 use crate::tasks::tiering::await_online;

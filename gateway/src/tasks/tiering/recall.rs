@@ -20,9 +20,9 @@ use crate::jobs::relocation::{
 use crate::path::settings::PathSettings;
 use crate::path::types::{ReadStream, TierError};
 use crate::store::targets::Route;
-use crate::store::tier::backoff::PATIENCE;
 use crate::store::tier::format::crc64;
 use crate::store::tier::pack;
+use crate::store::tier::patience::PATIENCE;
 use crate::store::tier::read::{first_copy, open_member, read_patiently, report};
 use crate::store::tier::shared::Members;
 use crate::store::{StoreError, class};

@@ -20,7 +20,7 @@ use crate::jobs::relocation::{Redundancy, Relocation, relocation_failed};
 use crate::jobs::{self, Handler, JobError, JobSpec, TaskContext};
 use crate::path::types::{ReadError, TierError};
 use crate::store::targets::Route;
-use crate::store::tier::backoff::PATIENCE;
+use crate::store::tier::patience::PATIENCE;
 use crate::store::tier::read::read_copy;
 use crate::store::tier::{is_archive, name_of};
 use crate::store::{Store, StoreError, class};

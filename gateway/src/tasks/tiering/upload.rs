@@ -19,7 +19,7 @@ use crate::jobs::{self, JobError, TaskContext};
 use crate::store::AMENDMENTS_MAX;
 use crate::store::tier::format::{self, CopyName};
 use crate::store::tier::read::read_patiently;
-use crate::store::tier::{backoff, is_ours, is_packed, name_of};
+use crate::store::tier::{is_ours, is_packed, name_of, patience};
 
 /// How often a job looks at the upload of another job that it waits for.
 const POLL: Duration = Duration::from_millis(250);
@@ -133,7 +133,7 @@ pub(super) async fn upload(
         upload.write_member(found, &named).await
     } else {
         let source =
-            read_patiently(store, &version.at, found, 0..len, Some(backoff::PATIENCE)).await?;
+            read_patiently(store, &version.at, found, 0..len, Some(patience::PATIENCE)).await?;
         let earlier = copy_in(&record, tier, CopyState::Pending).and_then(|it| resumable(task, it));
         let earlier = earlier.filter(|name| (name.job, name.chunks) == (task.id(), fields.chunks));
         let name = match earlier {

@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use enfilade_meta::api::root::RootRefusal;
 use enfilade_meta::env;
+use enfilade_net::Backoff;
 use enfilade_placement::{DriveId, DriveState, Generation};
 use futures::future::join_all;
 use parking_lot::Mutex;
@@ -56,20 +57,12 @@ enum DetachReason {
     Lost(DriveState, String),
 }
 
-/// The delay before a failed drive is reopened (PROTOCOLS 23 and 25).
-struct Backoff {
-    times: u32,
-}
-
-impl Backoff {
-    fn next(&mut self, served: Duration, unit: Duration) -> Duration {
-        if served >= unit * self.times * FORGIVEN_AFTER {
-            self.times = 1;
-        }
-        let pause = unit * self.times;
-        self.times = (self.times * 2).min(BACKOFF_MAX);
-        pause
+/// The delay before a drive is reopened that has failed after it `served` (PROTOCOLS 23 and 25).
+fn reopen_delay(backoff: &mut Backoff, served: Duration) -> Duration {
+    if served >= backoff.upcoming() * FORGIVEN_AFTER {
+        backoff.reset();
     }
+    backoff.failed()
 }
 
 /// The state of a drive's worker that survives a restart of that worker.
@@ -159,7 +152,8 @@ impl DriveWorker {
 
 /// Keeps one drive in service until the agent stops.
 pub(super) async fn keep(context: Arc<Context>, worker: Arc<DriveWorker>) {
-    let (spec, mut backoff) = (&worker.spec, Backoff { times: 1 });
+    let (spec, unit) = (&worker.spec, context.node.host().settings.reopen_interval);
+    let mut backoff = Backoff::new(unit, unit * BACKOFF_MAX);
     let mut told = None;
     loop {
         let attached = tokio::select! {
@@ -184,7 +178,7 @@ pub(super) async fn keep(context: Arc<Context>, worker: Arc<DriveWorker>) {
                 let pause = match end {
                     DetachReason::Stopped => return,
                     DetachReason::Failed => {
-                        let pause = backoff.next(served, settings.reopen_interval);
+                        let pause = reopen_delay(&mut backoff, served);
                         tokio::select! {
                             goes_on = context.pause(pause) => if !goes_on { return },
                             () = await_absence(&context, &engine) => {}
@@ -452,8 +446,10 @@ mod tests {
     /// PROTOCOLS 23.
     #[test]
     fn a_drive_that_flaps_is_tried_less_and_less_often_until_it_was_well_for_long() {
-        let (unit, mut backoff) = (Duration::from_secs(30), Backoff { times: 1 });
-        let mut pauses = |served: u64| backoff.next(Duration::from_secs(served), unit).as_secs();
+        let unit = Duration::from_secs(30);
+        let mut backoff = Backoff::new(unit, unit * BACKOFF_MAX);
+        let mut pauses =
+            |served: u64| reopen_delay(&mut backoff, Duration::from_secs(served)).as_secs();
         let flapping: Vec<u64> = (0..8).map(|_| pauses(1)).collect();
         assert_eq!(flapping, [30, 60, 120, 240, 480, 960, 1920, 1920]);
         assert_eq!(pauses(24 * 3600), 30);

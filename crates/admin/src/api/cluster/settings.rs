@@ -19,15 +19,11 @@ use crate::model::inline::InlineDays;
 use enfilade_recovery::mirror;
 
 pub(in crate::api) fn routes() -> Vec<Route> {
-    let all =
-        "Without a value. Adds `lifecycle_day_seconds` and `inline_days`, and any `backup_tier`.";
     vec![
         get("/settings", Read, show)
-            .about("Returns the cluster's settings (`settings show`).")
-            .query("all", all),
+            .about("Returns the cluster's settings (`settings show`)."),
         post("/settings", Write, set)
-            .about("Changes the given settings (`settings set`).")
-            .query("all", all),
+            .about("Changes the given settings (`settings set`)."),
     ]
 }
 

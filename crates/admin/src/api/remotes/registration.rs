@@ -277,7 +277,7 @@ async fn probe(cluster: &Cluster, remote: &mut Remote) -> Result<(), RemoteError
                 false => holds_copies(&tier).await.map(drop),
             }
         }
-        RemoteKind::Bucket => remote.open_bucket(keyring)?.probe().await,
+        RemoteKind::Bucket => Ok(remote.open_bucket(keyring)?.probe().await?),
         RemoteKind::Webhook => {
             Webhook::open(&remote.endpoint, &remote.credentials(keyring)?).map(drop)
         }

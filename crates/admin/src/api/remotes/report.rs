@@ -112,7 +112,8 @@ async fn check(admin: &Admin, remote: &Remote) -> Result<Option<String>, RemoteE
         }
         RemoteKind::Bucket => {
             let client = remote.open_bucket(&admin.keyring)?;
-            client.probe().await.map(|()| None)
+            client.probe().await?;
+ Ok(None)
         }
         RemoteKind::Webhook => match admin.remote_faults().remove(&remote.name) {
             Some(fault) => Err(RemoteError::Unavailable(fault)),

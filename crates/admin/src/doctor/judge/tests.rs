@@ -119,14 +119,11 @@ fn a_silent_node_is_one_failure_unless_it_is_excused() {
 }
 
 #[test]
-fn an_older_release_and_a_lost_quorum_are_reported() {
+fn a_lost_quorum_is_reported() {
     let mut all = sound();
     let examination = report(&mut all, 1).examination.as_mut().unwrap();
     examination.quorum = false;
     only(&all, (Failure, "nodes"), "quorum");
-    report(&mut all, 1).examination = None;
-    only(&all, (Warning, "nodes"), "older release");
-    assert_eq!(cluster(&all).examined.len(), 4);
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! Space, shared hardware and drives that their node does not report.
 
+use enfilade_meta::api::heartbeat::DriveBeat;
 use enfilade_meta::api::moves::Subject;
 
 use super::*;

@@ -4,18 +4,18 @@ use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio_rustls::TlsAcceptor;
 use rustls::crypto::aws_lc_rs::{ALL_CIPHER_SUITES, default_provider};
 use rustls::{ClientConfig, RootCertStore, SupportedCipherSuite};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, duplex};
 use tokio::net::TcpListener;
+use tokio_rustls::TlsAcceptor;
 use tokio_rustls::TlsConnector;
 
 use super::*;
-use crate::tls::connector::{PeerConnection, PeerConnector, };
+use crate::tls::client;
+use crate::tls::connector::{PeerConnection, PeerConnector};
 use crate::tls::peer::{Mode, PeerTls, Protocol};
 use crate::tls::server::ServerTls;
-use crate::tls::{accept, client};
 
 /// Runs the calling test again in a child, and checks that it passes. Returns `true` in the child.
 fn is_own_process() -> bool {

@@ -13,8 +13,8 @@ use super::{KEY_UPDATE, TlsStream};
 use crate::tls::authority::Authority;
 use crate::tls::handshake::{accept, connect};
 use crate::tls::peer::{SERVER_NAME, now};
+use crate::tls::provider;
 use crate::tls::record::{CONTENT_MAX, OVERHEAD};
-use crate::tls::{provider, };
 
 /// The data of the record that follows all others. A receiver that returns it is still open.
 const PROBE: &[u8] = b"the probe";

@@ -15,7 +15,9 @@ pub(super) static PEER: LazyLock<PeerTls> =
 
 /// Accepts a connection with TLS 1.3.
 pub(super) async fn serve(socket: DuplexStream) -> TlsStream<DuplexStream> {
-    accept(socket, PEER.server_config()).await.expect("a handshake")
+    accept(socket, PEER.server_config())
+        .await
+        .expect("a handshake")
 }
 
 /// A client and its server, whose socket holds `capacity` bytes.

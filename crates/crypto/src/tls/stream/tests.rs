@@ -6,7 +6,7 @@ use std::sync::Arc;
 use proptest::collection::vec;
 use proptest::prelude::*;
 use rustls::crypto::CryptoProvider;
-use rustls::version::{TLS12, TLS13};
+use rustls::version::TLS13;
 use rustls::{AlertDescription, CipherSuite, ClientConfig, ContentType, RootCertStore};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, duplex};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
@@ -17,7 +17,7 @@ use crate::tls::authority::Authority;
 use crate::tls::handshake::{accept, connect};
 use crate::tls::peer::{Mode, PeerTls, SERVER_NAME};
 use crate::tls::record::{CONTENT_MAX, OVERHEAD, RECORD_MAX};
-use crate::tls::{accelerates_aes, provider, };
+use crate::tls::{accelerates_aes, provider};
 
 fn payload(len: usize) -> Vec<u8> {
     (0..251).cycle().take(len).collect()
@@ -57,9 +57,7 @@ async fn transfer(
 }
 
 /// A client without a certificate, and its server.
-fn configs(
-    offered: CryptoProvider,
-) -> (Arc<ClientConfig>, Arc<rustls::ServerConfig>) {
+fn configs(offered: CryptoProvider) -> (Arc<ClientConfig>, Arc<rustls::ServerConfig>) {
     let authority = Authority::derive("token").unwrap();
     let (certificate, key) = authority.issue(crate::tls::peer::now()).unwrap();
     let mut roots = RootCertStore::empty();

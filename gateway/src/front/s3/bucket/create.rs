@@ -31,7 +31,12 @@ struct Options {
 }
 
 impl Options {
-    fn of(backend: &Backend, context: &RequestContext, account: &str) -> S3Result<Self> {
+    fn of(
+        backend: &Backend,
+        context: &RequestContext,
+        account: &str,
+        tags: Tags,
+    ) -> S3Result<Self> {
         let headers = &context.extras.headers;
         let grants = acl::request::of_headers(backend, headers, account, account)?;
         let grants = grants.filter(|grants| *grants != acl::private(account));
@@ -53,7 +58,7 @@ impl Options {
             grants,
             ownership,
             has_lock: lock.is_some(),
-            tags: tagging::of_new_bucket(&context.extras.body)?,
+            tags,
         })
     }
 
@@ -103,7 +108,7 @@ pub(crate) async fn create(
     let account = caller.account();
     // The caller may have been added a moment ago.
     backend.root().await?;
-    let options = Options::of(backend, context, account)?;
+    let options = Options::of(backend, context, account, tagging::of_new_bucket(&input)?)?;
     for action in options.actions() {
         // AWS asks for this action, and a policy for PutBucketTagging allows the same.
         let other = (action == "s3:PutBucketTagging").then_some("s3:TagResource");

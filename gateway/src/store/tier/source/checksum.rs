@@ -2,11 +2,11 @@
 
 use std::collections::VecDeque;
 
-use enfilade_remote::RemoteFailure;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use enfilade_digest::crc::{CrcAlgorithm, Digest};
 use enfilade_remote::RemoteError;
+use enfilade_remote::RemoteFailure;
 use futures::{StreamExt as _, stream};
 use http::HeaderMap;
 

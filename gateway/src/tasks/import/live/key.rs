@@ -326,7 +326,12 @@ impl<'a> Key<'a> {
         let Some(ours) = found.gone.last().filter(|_| found.versions.is_empty()) else {
             return Ok(());
         };
-        let is_same = match source.client.head(&found.key, None).await.map_err(RemoteError::from) {
+        let is_same = match source
+            .client
+            .head(&found.key, None)
+            .await
+            .map_err(RemoteError::from)
+        {
             Ok(headers) => {
                 let header = |name| headers.get(name).and_then(|it| it.to_str().ok());
                 let id = header("x-amz-version-id").filter(|_| source.is_versioned);

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use enfilade_meta::env::Env;
+use enfilade_net::Backoff;
 
 /// The time without progress after which a job gives up a transfer.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(180);
@@ -11,16 +12,20 @@ const PAUSE_MIN: Duration = Duration::from_millis(500);
 const PAUSE_MAX: Duration = Duration::from_secs(30);
 
 /// The failures of one transfer since its last progress.
-pub(crate) struct Backoff {
+pub(crate) struct Patience {
     patience: Duration,
-    /// The time of the first failure, and the limit of the latest pause.
-    failing: Option<(Duration, Duration)>,
+    /// The time of the first failure.
+    since: Option<Duration>,
+    backoff: Backoff,
 }
 
-impl Backoff {
+impl Patience {
     pub(crate) const fn new(patience: Duration) -> Self {
-        let failing = None;
-        Self { patience, failing }
+        Self {
+            patience,
+            since: None,
+            backoff: Backoff::new(PAUSE_MIN, PAUSE_MAX),
+        }
     }
 
     /// Limits its patience.
@@ -30,23 +35,18 @@ impl Backoff {
 
     /// Records progress.
     pub(crate) const fn reset(&mut self) {
-        self.failing = None;
+        self.since = None;
+        self.backoff.reset();
     }
 
     /// Records a failure, and returns the pause before the next attempt; `None` to give up.
     pub(crate) fn next(&mut self, env: &Env) -> Option<Duration> {
-        let limit = self.limit(env.clock.now())?;
-        // Transfers that were throttled together must not return together.
-        Some(limit * (50 + (env.random.next_u128() % 51) as u32) / 100)
+        self.pause(env.clock.now(), env.random.next_u64())
     }
 
-    fn limit(&mut self, now: Duration) -> Option<Duration> {
-        let (since, limit) = match self.failing {
-            Some((since, limit)) => (since, PAUSE_MAX.min(2 * limit)),
-            None => (now, PAUSE_MIN),
-        };
-        self.failing = Some((since, limit));
-        (now.saturating_sub(since) < self.patience).then_some(limit)
+    fn pause(&mut self, now: Duration, random: u64) -> Option<Duration> {
+        let since = *self.since.get_or_insert(now);
+        (now.saturating_sub(since) < self.patience).then(|| self.backoff.failed_with_jitter(random))
     }
 }
 
@@ -56,10 +56,12 @@ mod tests {
 
     #[test]
     fn pauses_double_until_patience_ends_and_progress_renews_it() {
-        let (mut backoff, mut now) = (Backoff::new(PATIENCE), Duration::ZERO);
+        let (mut backoff, mut now) = (Patience::new(PATIENCE), Duration::ZERO);
         for _ in 0..2 {
             let mut pauses = Vec::new();
-            while let Some(pause) = backoff.limit(now) {
+            while let Some(pause) = backoff.pause(now, 0) {
+                // This jitter halves each pause.
+                let pause = 2 * pause;
                 now += pause;
                 pauses.push(pause.as_secs());
             }
