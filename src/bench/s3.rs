@@ -165,7 +165,7 @@ async fn remove_bucket(s3: &S3Client) -> Result<(), RemoteError> {
         deletes.try_for_each(|_| async { Ok(()) }).await?;
         after = page.next;
         if after.is_none() {
-            return match s3.delete_bucket().await {
+            return match s3.delete_bucket().await.map_err(RemoteError::from) {
                 // A retry finds the bucket gone if the first response was lost.
                 Err(RemoteError::NotFound(_)) => Ok(()),
                 result => result,

@@ -10,7 +10,10 @@ use anyhow::{Context as _, Result, ensure};
 use clap::Args;
 use enfilade_admin::doctor::judge::Findings;
 use enfilade_admin::local::host_name;
-use enfilade_admin::model::doctor::{Diagnosis, Severity};
+use enfilade_admin::model::doctor::Diagnosis;
+use enfilade_admin::model::health::Finding;
+use enfilade_admin::model::health::Severity;
+use enfilade_admin::status::codes;
 use enfilade_cli::commands::{client, print, signer};
 use enfilade_cli::render::printable;
 use enfilade_cli::{ADMIN_DEFAULT, AdminArgs};
@@ -72,7 +75,12 @@ pub(crate) async fn run(args: &DoctorArgs) -> Result<()> {
         let loaded = NodeConfig::load(path).inspect_err(|error| {
             let problem = format!("the configuration cannot be loaded: {error:#}");
             let advice = "correct the file, or run the command as a user who can read it";
-            findings.add((Severity::Failure, "nodes"), &name, problem, advice);
+            findings.add(
+                (Severity::Failure, codes::CONFIGURATION_UNREADABLE),
+                &name,
+                problem,
+                advice,
+            );
         });
         loaded.ok()
     });
@@ -115,27 +123,49 @@ fn no_cluster(findings: &mut Findings, name: &str, args: &DoctorArgs, error: &an
         let problem = format!("the cluster could not be checked: {error:#}");
         let advice = "check that the node runs this release and accepts the credentials \
                       (`journalctl -u enfilade`), or ask another node with --admin";
-        findings.add((Severity::Failure, "nodes"), name, problem, advice);
+        findings.add(
+            (Severity::Failure, codes::CLUSTER_UNCHECKED),
+            name,
+            problem,
+            advice,
+        );
     } else {
         let problem =
             "this host has no node configuration or credentials, so no cluster was checked";
         let advice = "run `enfilade cluster create` or `enfilade join`, name a cluster with \
                       --admin or --config, or pass --local";
-        findings.add((Severity::Warning, "nodes"), name, problem, advice);
+        findings.add(
+            (Severity::Warning, codes::CLUSTER_UNCHECKED),
+            name,
+            problem,
+            advice,
+        );
     }
+}
+
+/// The findings that differ only in their subjects, which the text shows as one.
+fn groups(diagnosis: &Diagnosis) -> impl Iterator<Item = &[Finding]> {
+    let is_same = |a: &Finding, b: &Finding| {
+        (a.severity, &a.problem, &a.advice) == (b.severity, &b.problem, &b.advice)
+    };
+    diagnosis.findings.chunk_by(is_same)
 }
 
 fn text(diagnosis: &Diagnosis) -> String {
     let mut text = String::new();
-    for finding in &diagnosis.findings {
+    for group in groups(diagnosis) {
+        let finding = &group[0];
         let severity = match finding.severity {
             Severity::Failure => "FAILURE",
             Severity::Warning => "warning",
         };
-        let problem = printable(&format!("{}: {}", finding.check, finding.problem));
+        let problem = printable(&format!("{}: {}", finding.code, finding.problem));
         let _ = writeln!(text, "{severity}  {problem}");
-        let _ = writeln!(text, "  where  {}", list(&finding.subjects));
-        let _ = writeln!(text, "  fix    {}\n", printable(&finding.advice));
+        let subjects = Vec::from_iter(group.iter().map(|one| one.subject.clone()));
+        let _ = writeln!(text, "  where  {}", list(&subjects));
+        let next = || format!("{} Run `{}`", finding.impact, finding.command);
+        let advice = finding.advice.clone().unwrap_or_else(next);
+        let _ = writeln!(text, "  fix    {}\n", printable(&advice));
     }
     let _ = writeln!(text, "checked  {}", list(&diagnosis.examined));
     let _ = writeln!(text, "found    {}", totals(diagnosis));
@@ -154,8 +184,8 @@ fn list(names: &[String]) -> String {
 
 fn totals(diagnosis: &Diagnosis) -> String {
     let count = |severity, noun| {
-        let findings = diagnosis.findings.iter();
-        match findings.filter(|one| one.severity == severity).count() {
+        let groups = groups(diagnosis);
+        match groups.filter(|group| group[0].severity == severity).count() {
             1 => format!("1 {noun}"),
             count => format!("{count} {noun}s"),
         }

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use anyhow::{Context as _, Result, bail, ensure};
+use enfilade_admin::model::states::DriveStatus;
 use enfilade_admin::model::{Drive, Enclosure};
 use enfilade_admin::status::ports;
 
@@ -54,7 +55,7 @@ fn candidate<'a>(
     let has_most = |one: &&Enclosure| {
         let here = members
             .iter()
-            .filter(|it| it.enclosure == one.id && it.state != "replaced");
+            .filter(|it| it.enclosure == one.id && it.state != DriveStatus::Replaced);
         2 * here.count() > one.drives
     };
     let found: Vec<_> = enclosures.iter().filter(has_most).collect();

@@ -8,6 +8,8 @@ use anyhow::{Context as _, Result, bail, ensure};
 use clap::Args;
 use enfilade_admin::client::AdminClient;
 use enfilade_admin::model;
+use enfilade_admin::model::states::DriveStatus;
+use enfilade_admin::model::states::EnclosureStatus;
 use enfilade_cli::AdminArgs;
 use enfilade_cli::commands::{client, print, say};
 use enfilade_cli::hardware::drive::find;
@@ -167,7 +169,7 @@ pub(crate) async fn replace(args: &ReplaceArgs) -> Result<()> {
     }
     // The old device may be erased and used again.
     let old_entry = known.iter_mut().filter(|one| one.id == old.id);
-    old_entry.for_each(|one| "replaced".clone_into(&mut one.state));
+    old_entry.for_each(|one| one.state = DriveStatus::Replaced);
     let (folder, new) = prepare(&args.new, node.as_ref(), token.cluster, &known, Some(&old))?;
     ensure!(
         new != old_id,
@@ -189,7 +191,7 @@ pub(crate) async fn replace(args: &ReplaceArgs) -> Result<()> {
         let left = left.or_else(|| last_folder(&old, &known).filter(|it| node.is_on_shelf(it)));
         node.enter((&folder, new), Some(old_id), left)?;
     }
-    let name = match enclosure.is_some_and(|one| one.state == "up") {
+    let name = match enclosure.is_some_and(|one| one.state == EnclosureStatus::Up) {
         true => await_service(&client, new).await?.description,
         false => format!("drive {new}, once its enclosure is up,"),
     };
@@ -207,7 +209,9 @@ pub(crate) async fn replace(args: &ReplaceArgs) -> Result<()> {
 
 /// The folder that a drive was last served from, unless another drive has it now.
 fn last_folder<'a>(old: &'a model::Drive, known: &[model::Drive]) -> Option<&'a Path> {
-    let mut others = known.iter().filter(|one| one.state != "replaced");
+    let mut others = known
+        .iter()
+        .filter(|one| one.state != DriveStatus::Replaced);
     let is_taken = others.any(|one| one.enclosure == old.enclosure && one.folder == old.folder);
     old.folder.as_deref().filter(|_| !is_taken).map(Path::new)
 }
@@ -270,7 +274,8 @@ fn ensure_discoverable(path: &Path, old: &model::Drive, known: &[model::Drive]) 
 /// Refuses to wipe a drive on which the cluster still counts.
 fn ensure_unneeded(wiped: DriveId, known: &[model::Drive]) -> Result<()> {
     let id = wiped.to_string();
-    let needed = |one: &&model::Drive| one.id == id && one.state != "replaced" && one.shards > 0;
+    let needed =
+        |one: &&model::Drive| one.id == id && one.state != DriveStatus::Replaced && one.shards > 0;
     match known.iter().find(needed) {
         Some(drive) => bail!(
             "cannot wipe {}: it holds {}; drain it, or give it up with `enfilade drive fail`",
@@ -360,7 +365,7 @@ fn ensure_succession(
     known: &[model::Drive],
 ) -> Result<()> {
     let follows = |one: &&model::Drive| {
-        one.state != "replaced" && (one.enclosure, one.slot) == (old.enclosure, old.slot)
+        one.state != DriveStatus::Replaced && (one.enclosure, one.slot) == (old.enclosure, old.slot)
     };
     let failed = format!("cannot replace {}", old.description);
     if let Some(new) = new.filter(|new| new.present && !follows(new)) {
@@ -368,11 +373,13 @@ fn ensure_succession(
         bail!("{failed} with {new}, which is in service; name the new drive");
     }
     match known.iter().find(follows) {
-        Some(other) if old.state == "replaced" && !new.as_ref().is_some_and(follows) => bail!(
-            "{failed}: {} has taken its place; name another failed drive, or use `enfilade drive \
+        Some(other) if old.state == DriveStatus::Replaced && !new.as_ref().is_some_and(follows) => {
+            bail!(
+                "{failed}: {} has taken its place; name another failed drive, or use `enfilade drive \
              add`",
-            other.description
-        ),
+                other.description
+            )
+        }
         _ => Ok(()),
     }
 }

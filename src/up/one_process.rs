@@ -247,7 +247,7 @@ impl OneProcess {
         setup.all_joined()?;
         self.custodian.settle(KEYRING_TIMEOUT).await;
         write_run_file(&setup)?;
-        let (state, pid) = ("running".to_owned(), Some(std::process::id()));
+        let (state, pid) = (ProcessState::Running, Some(std::process::id()));
         Ok(model::EnclosureResponse {
             id: member.id.get(),
             state,

@@ -327,7 +327,7 @@ impl Processes {
         setup.all_joined()?;
         Ok(model::EnclosureResponse {
             id,
-            state: "running".to_owned(),
+            state: ProcessState::Running,
             pid: Some(pid),
         })
     }
@@ -447,7 +447,7 @@ impl Enclosures for Processes {
         let process = |enclosure: RunEnclosure| model::Process {
             id: enclosure.id,
             pid: enclosure.pid,
-            state: enfilade_admin::status::word(enclosure.state),
+            state: enclosure.state,
         };
         self.children
             .run()
@@ -472,7 +472,7 @@ impl Enclosures for Processes {
         self.children.wait_ready(id).await?;
         Ok(model::EnclosureResponse {
             id,
-            state: "running".to_owned(),
+            state: ProcessState::Running,
             pid: Some(pid),
         })
     }
@@ -497,7 +497,7 @@ impl Enclosures for Processes {
             .await;
         Ok(model::EnclosureResponse {
             id,
-            state: "stopped".to_owned(),
+            state: ProcessState::Stopped,
             pid: None,
         })
     }

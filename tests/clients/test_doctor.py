@@ -53,8 +53,8 @@ def matching(diagnosis, text):
 
 def find(diagnosis, text):
     found = matching(diagnosis, text)
-    assert len(found) == 1, diagnosis
-    return found[0]
+    assert len({one["problem"] for one in found}) == 1, diagnosis
+    return {**found[0], "subjects": [one["subject"] for one in found]}
 
 
 def node_config(server, enclosure):
@@ -155,7 +155,7 @@ def test_a_stopped_node_is_named_and_its_host_tells_why_it_cannot_start(processe
     [exposed, unwritable, silent] = failures(of_cluster(processes))
     assert "no redundancy left" in exposed["problem"]
     assert "class STANDARD cannot take writes" in unwritable["problem"]
-    assert (silent["check"], silent["subjects"]) == ("nodes", ["enclosure 3"])
+    assert (silent["code"], silent["subjects"]) == ("node_silent", ["enclosure 3"])
     listed = json.loads(processes.admin("drive", "list", "--json"))[2]
     assert (listed["host"], listed["folder"]) == (HOST, known["folder"])
 
@@ -228,7 +228,8 @@ def test_a_port_that_is_blocked_in_one_direction_is_found_from_either_end(networ
 
     def blocked(host):
         findings = json.loads(host.run("enfilade doctor --json || true"))["findings"]
-        return [one for one in findings if one["check"] in ("nodes", "ports")]
+        codes = ("node_silent", "metadata_unavailable", "cluster_unchecked", "port_unreachable")
+        return [one for one in findings if one["code"] in codes]
 
     cluster.wait_for(lambda: not blocked(first))
     assert [row.split()[2:4] for row in first.run("enfilade drive list").splitlines()[1:]] == [
@@ -238,7 +239,7 @@ def test_a_port_that_is_blocked_in_one_direction_is_found_from_either_end(networ
     for host in (second, third):
         [finding] = blocked(host)
         assert f"data port of enclosure 3 at {third.address}:7002" in finding["problem"]
-        assert finding["subjects"] == [f"enclosure 2 ({second.name})"]
+        assert finding["subject"] == f"enclosure 2 ({second.name})"
 
     fresh = network.add_host()
     output = fresh.run("enfilade doctor")

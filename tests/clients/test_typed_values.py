@@ -139,8 +139,8 @@ def test_an_escaped_star_is_literal_and_doctor_names_its_rule(own):
         assert json.loads(own.admin("search", *words, "--json"))["key"] == "stars/*a"
     own.admin("tier", "pin", r"media/stars/\*")
     findings = json.loads(command(own.url("admin"), "doctor", "--json").stdout)["findings"]
-    suspects = [one["subjects"] for one in findings if one["check"] == "rules"]
-    assert suspects == [['"stars/*" in bucket media']]
+    suspects = [one["subject"] for one in findings if one["code"] == "rule_has_star"]
+    assert suspects == ['"stars/*" in bucket media']
     assert "stars/" not in own.admin("tier", "unpin", "media/stars/*")
 
 

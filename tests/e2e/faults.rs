@@ -108,7 +108,8 @@ impl Drop for Device {
 
 async fn reasons(cluster: &Cluster) -> Vec<String> {
     let status = cluster.status().await;
-    let reasons = status.failures().as_array().unwrap().iter();
+    let failures = status.failures();
+    let reasons = failures.as_array().unwrap().iter();
     reasons
         .map(|reason| reason.as_str().unwrap().to_owned())
         .collect()

@@ -254,11 +254,17 @@ async fn the_s3_client_keeps_keys_and_bytes(bucket: &S3Client, key: &str) {
     let completed = bucket.complete_upload(key, &upload, &etags, none()).await;
     assert!(completed.unwrap().1.ends_with("-1"));
     assert!(matches!(
-        bucket.get(key, None, None, etag).await,
+        bucket
+            .get(key, None, None, etag)
+            .await
+            .map_err(|it| it.error),
         Err(Changed(_))
     ));
     bucket.delete(key, None, none()).await.unwrap();
-    assert!(matches!(bucket.head(key, None).await, Err(NotFound(_))));
+    assert!(matches!(
+        bucket.head(key, None).await.map_err(|it| it.error),
+        Err(NotFound(_))
+    ));
 }
 
 /// A version as a client wrote it.

@@ -12,6 +12,8 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use enfilade_host::limits::Limits;
+use enfilade_meta::api::document::{Documents, Scope, Unreadable};
+use enfilade_meta::api::root::Bucket;
 use enfilade_meta::api::root::RootView;
 use enfilade_meta::client::documents::DocumentCache;
 use enfilade_meta::env::{self, Env};
@@ -25,10 +27,13 @@ use crate::client::AdminClient;
 use crate::hardware::Inventory;
 use crate::health::Sources;
 use crate::local;
-use crate::model::doctor::{Diagnosis, Examination, Finding, Severity};
+use crate::model::doctor::{Diagnosis, Examination};
+use crate::model::health::{Finding, Severity};
 use crate::model::{Drive, LocalQuery, LocalReport, Status};
+use crate::status::codes;
 use crate::status::gather::Volumes;
 use crate::status::{self, Facts, ports};
+use crate::unreadable;
 
 /// The time that a process has for its report. It covers its probes and [`host::examine`].
 const REPORT_TIMEOUT: Duration = Duration::from_secs(8);
@@ -71,6 +76,7 @@ impl Admin {
         let stored = env::spawn_blocking(move || {
             let mut findings = review::findings(&admin, &view, &documents);
             findings.extend(rules::findings(&view, &documents));
+            findings.extend(unreadable_settings(&view, &documents));
             findings
         });
         diagnosis.findings.extend(stored.await.unwrap_or_default());
@@ -87,11 +93,11 @@ impl Admin {
             .into_iter()
             .flat_map(|keys| keys.risks())
         {
-            let severity = match risk.is_lost {
-                true => Severity::Failure,
-                false => Severity::Warning,
+            let kind = match risk.is_lost {
+                true => (Severity::Failure, codes::KEY_LOST),
+                false => (Severity::Warning, codes::KEYS_AT_RISK),
             };
-            findings.add((severity, "keys"), "the cluster", risk.problem, risk.advice);
+            findings.add(kind, "cluster", risk.problem, risk.advice);
         }
         findings.finish()
     }
@@ -180,4 +186,26 @@ impl Admin {
         );
         Ok(report)
     }
+}
+
+fn unreadable_settings(view: &RootView, documents: &Documents) -> Vec<Finding> {
+    let mut findings = Findings::default();
+    for Unreadable { key, cause } in unreadable::all(view, documents) {
+        let is_owner = |bucket: &&Bucket| key.scope == Scope::Bucket(bucket.id);
+        let subject = match view.buckets.values().find(is_owner) {
+            Some(bucket) => format!("bucket {}", bucket.name),
+            None => "cluster".to_owned(),
+        };
+        let problem = format!("the stored setting {key} is unreadable: {cause}");
+        let advice = format!(
+            "run the release that wrote it; or run `enfilade settings discard {key}`, and set it again"
+        );
+        findings.add(
+            (Severity::Failure, codes::SETTING_UNREADABLE),
+            &subject,
+            problem,
+            advice,
+        );
+    }
+    findings.finish()
 }

@@ -175,7 +175,7 @@ impl Admin {
         }
     }
 
-    async fn unreadable_objects(&self, facts: &Facts) -> Option<model::health::HealthFinding> {
+    async fn unreadable_objects(&self, facts: &Facts) -> Option<model::health::Finding> {
         let inventory = enfilade_recovery::inventory::Inventory {
             view: facts.view.clone(),
             metadata: Arc::clone(self.metadata.get()?),

@@ -35,6 +35,7 @@ pub(crate) use self::operations::KeyringError;
 use crate::api::routes::Admin;
 use crate::client::AdminClient;
 use crate::model::keyring::{KeyStatus, KeyringStatus};
+use crate::model::states::KeyState;
 
 /// The time limit of an exchange with another process.
 const PEER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -91,7 +92,7 @@ impl Risk {
         let id = key.id;
         let is_lost = key.is_missing();
         let (problem, advice) = match is_lost {
-            _ if key.state == "pending" || key.abandoned => return None,
+            _ if key.state == KeyState::Pending || key.abandoned => return None,
             true => (
                 format!("master key {id} is lost, so what it encrypts cannot be read"),
                 format!(

@@ -23,6 +23,7 @@ pub mod server;
 pub mod signature;
 pub mod status;
 mod traffic;
+mod unreadable;
 mod workers;
 
 use async_trait::async_trait;

@@ -4,16 +4,22 @@
 pub(crate) mod buckets;
 mod cluster;
 mod hardware;
+pub mod states;
 mod tenants;
 mod tiers;
 
 use std::collections::BTreeMap;
 
 use enfilade_host::hardware::{Device, DeviceHealth};
+use enfilade_host::run_file::ProcessState;
 use enfilade_placement::DriveId;
 pub use enfilade_recovery::model::{extents, recovery};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
+
+use crate::model::states::DriveStatus;
+use crate::model::states::EnclosureStatus;
+use crate::model::states::VolumeStatus;
 
 pub use self::buckets::{bucket_settings, import, nas, replication, survey};
 pub use self::cluster::roles::{MetaDevice, RoleLevel, Upgrade};
@@ -35,7 +41,7 @@ pub struct Status {
     /// Whether no fault is known. It is never true while a component cannot be queried.
     pub healthy: bool,
     /// The faults, and then the conditions that only need attention.
-    pub findings: Vec<health::HealthFinding>,
+    pub findings: Vec<health::Finding>,
     /// Whether clients can read and write.
     pub clients: Option<health::ClientService>,
     /// Whether the metadata service responded. If not, the fields that depend on it are defaults.
@@ -124,8 +130,7 @@ pub struct Enclosure {
     pub chain: u32,
     /// The position in the chain, from 0.
     pub position: u32,
-    /// `up`, `suspect`, `down` or `out`, according to the metadata service.
-    pub state: String,
+    pub state: EnclosureStatus,
     /// The number of drives.
     pub drives: usize,
     /// The number of healthy drives.
@@ -161,8 +166,7 @@ pub struct Process {
     pub id: u32,
     /// `null` while the process is not running.
     pub pid: Option<u32>,
-    /// `starting`, `running`, `stopped` or `exited`.
-    pub state: String,
+    pub state: ProcessState,
 }
 
 /// Totals over all drives.
@@ -214,9 +218,7 @@ pub struct Drive {
     pub enclosure: u32,
     /// The drive's number in its enclosure. It is not a physical bay; see `hardware`.
     pub slot: u32,
-    /// `healthy`, `slow`, `full`, `failing`, `gone`, `foreign`, `returned`, `replaced`,
-    /// `unreachable` (its enclosure is down) or `unreported` (its node does not report it).
-    pub state: String,
+    pub state: DriveStatus,
     /// The cause of an unhealthy state, as reported by the node; may be empty.
     pub reason: String,
     /// The locations of other drives with the same UUID.
@@ -396,8 +398,7 @@ pub struct Replica {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Volume {
     pub id: u64,
-    /// `open`, `suspended`, `sealing` or `sealed`.
-    pub state: String,
+    pub state: VolumeStatus,
     /// The erasure code, `k+m`.
     pub profile: String,
     pub epoch: u64,
@@ -456,8 +457,7 @@ pub struct StopEnclosure {
 pub struct EnclosureResponse {
     /// The enclosure id.
     pub id: u32,
-    /// The resulting state: `running` or `stopped`.
-    pub state: String,
+    pub state: ProcessState,
     /// `null` if no process is running.
     pub pid: Option<u32>,
 }

@@ -5,7 +5,7 @@ pub(super) mod blocked;
 pub(crate) mod census;
 pub(super) mod classes;
 mod clocks;
-pub(crate) mod codes;
+pub mod codes;
 pub(super) mod drives;
 pub mod durability;
 mod findings;
@@ -49,6 +49,7 @@ use self::stripes::Stripes;
 use self::verdict::{failures, process_failure, warnings};
 use crate::hardware::Inventory;
 use crate::model;
+use crate::model::recovery::RecoveryState;
 use crate::status::drives::{DriveReports, state_of};
 use crate::status::inspect::Inspection;
 use crate::status::space::Spaces;
@@ -236,7 +237,7 @@ pub(crate) fn recovery(view: &RootView) -> model::recovery::Recovery {
         .count();
     let Some(found) = view.recovery else {
         return model::recovery::Recovery {
-            state: "none".to_owned(),
+            state: RecoveryState::None,
             drives,
             ..Default::default()
         };
@@ -245,8 +246,8 @@ pub(crate) fn recovery(view: &RootView) -> model::recovery::Recovery {
     let kept_seconds = found.kept_until.map(|until| left(until.0));
     model::recovery::Recovery {
         state: match view.is_recovering() {
-            true => "recovering".to_owned(),
-            false => "kept".to_owned(),
+            true => RecoveryState::Recovering,
+            false => RecoveryState::Kept,
         },
         backup_time: found.backup_ms / 1000,
         drives,
@@ -323,7 +324,7 @@ fn enclosures(
             id: enclosure.id.get(),
             chain: enclosure.chain.get(),
             position: enclosure.position,
-            state: word(enclosure.state),
+            state: enclosure.state.into(),
             drives: drives.len(),
             drives_healthy: healthy.count(),
             capacity: drives.iter().map(|drive| drive.capacity).sum(),
@@ -362,7 +363,7 @@ fn drives(facts: &Facts, view: &RootView, reports: &DriveReports<'_>) -> model::
         drives.total += 1;
         drives.capacity += drive.capacity;
         let state = state_of(facts, &view.topology, drive);
-        *drives.by_state.entry(state).or_default() += 1;
+        *drives.by_state.entry(state.to_string()).or_default() += 1;
         drives.absent += usize::from(!view.topology.is_present(drive.id));
     }
     drives
@@ -401,7 +402,7 @@ fn meta_devices(facts: &Facts) -> Vec<model::MetaDevice> {
         used: device.used,
         reserve: device.reserve,
         reserved: device.reserved,
-        room: word(device.room),
+        room: device.room.into(),
         failure: device.failure.clone(),
     };
     devices.map(of).collect()
@@ -505,7 +506,7 @@ pub(crate) fn volume(view: &RootView, volume: &Volume) -> model::Volume {
     };
     model::Volume {
         id: volume.id.get(),
-        state: word(volume.state),
+        state: volume.state.into(),
         profile: volume.profile.to_string(),
         epoch: volume.epoch.get(),
         bytes: volume.bytes,

@@ -20,7 +20,6 @@ mod tier;
 use std::path::PathBuf;
 
 use anyhow::Result;
-use clap::builder::BoolishValueParser;
 use clap::{Args, Subcommand};
 use enfilade_host::layout::DATA_DEFAULT;
 use futures::future::LocalBoxFuture;

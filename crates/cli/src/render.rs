@@ -7,6 +7,7 @@ use std::fmt::Write as _;
 
 use enfilade_admin::model::classes::Stranded;
 use enfilade_admin::model::directory::ProcessVersion;
+use enfilade_admin::model::states::EnclosureStatus;
 use enfilade_admin::model::{
     BucketUsage, Drive, Enclosure, Fault, Group, Scrub, Space, Status, Volume,
 };
@@ -63,7 +64,7 @@ pub(crate) fn status(status: &Status, is_whole: bool) -> String {
     versions(&mut text, &status.processes, is_whole);
     let mut listed = status.enclosures.clone();
     if !is_whole && listed.len() > LISTED_MAX {
-        listed.retain(|one| one.state != "up" || one.drives_healthy < one.drives);
+        listed.retain(|one| one.state != EnclosureStatus::Up || one.drives_healthy < one.drives);
         listed.truncate(LISTED_MAX);
     }
     if !listed.is_empty() {
@@ -305,14 +306,14 @@ pub(crate) fn enclosures(enclosures: &[Enclosure]) -> String {
             .as_ref()
             .map_or_else(String::new, |process| {
                 let pid = process.pid.map(|pid| format!(" {pid}")).unwrap_or_default();
-                format!("{}{pid}", process.state)
+                format!("{}{pid}", word(process.state))
             });
         let [used, free, usable, reclaimable] = space_cells(enclosure.space);
         rows.push(vec![
             enclosure.id.to_string(),
             enclosure.host.clone().unwrap_or_else(|| "-".to_owned()),
             format!("{}.{}", enclosure.chain, enclosure.position),
-            enclosure.state.clone(),
+            enclosure.state.to_string(),
             format!("{}/{}", enclosure.drives_healthy, enclosure.drives),
             ByteSize::bytes(enclosure.capacity).to_string(),
             used,
@@ -401,7 +402,7 @@ fn drive_state(drive: &Drive) -> String {
     };
     let state = &drive.state;
     match (drive.present, drive.draining) {
-        (true, false) => state.clone(),
+        (true, false) => state.to_string(),
         (true, true) => format!("{state} ({drain})"),
         (false, false) => format!("{state} (absent)"),
         (false, true) => format!("{state} (absent, {drain})"),
@@ -449,7 +450,7 @@ pub(crate) fn volumes(volumes: &[Volume]) -> String {
         let places: Vec<String> = volume.members.iter().map(place).collect();
         rows.push(vec![
             volume.id.to_string(),
-            volume.state.clone(),
+            volume.state.to_string(),
             volume.profile.clone(),
             volume.epoch.to_string(),
             ByteSize::bytes(volume.bytes).to_string(),
@@ -590,6 +591,7 @@ pub(crate) fn usage(usage: &BucketUsage) -> String {
 
 #[cfg(test)]
 mod tests {
+    use enfilade_admin::model::states::DeviceRoom;
     use enfilade_admin::model::{MetaDevice, Tolerance};
     use enfilade_admin::status::unknown;
 
@@ -609,7 +611,7 @@ mod tests {
                     used: mib << 20,
                     reserve: 0,
                     reserved: 0,
-                    room: "ample".to_owned(),
+                    room: DeviceRoom::Ample,
                     failure: String::new(),
                 })
                 .into(),

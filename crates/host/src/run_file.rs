@@ -52,7 +52,7 @@ pub struct RunEnclosure {
 }
 
 /// The state of an enclosure process.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum ProcessState {
     /// Spawned, but not ready yet.

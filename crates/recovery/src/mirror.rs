@@ -44,7 +44,8 @@ const GONE_KEPT: Duration = Duration::from_secs(7 * 86_400);
 /// The name of the backup tier.
 pub fn tier(documents: &Documents) -> Option<String> {
     let document = documents.get(&DocumentKey::cluster(KIND, ""))?;
-    String::from_utf8(document.body.to_vec()).ok()
+    // A damaged name is that of no tier, which fails each copy.
+    Some(String::from_utf8_lossy(&document.body).into_owned())
 }
 
 /// The edits that set [`tier`]. A new tier is sealed from the start.
@@ -141,7 +142,7 @@ impl Mirror {
             *self = Self::default();
             return Ok(false);
         };
-        let remote = remotes::by_name(&documents, &name);
+        let remote = remotes::by_name(&documents, &name)?;
         let remote = remote.with_context(|| format!("there is no tier {name}"))?;
         ensure!(
             remote.is_owned(view, &documents),

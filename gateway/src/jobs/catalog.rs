@@ -2,6 +2,7 @@
 
 use enfilade_meta::api::MetadataClient;
 use enfilade_meta::api::class::CLASS_KIND;
+use enfilade_meta::api::document::TypedDocument as _;
 use enfilade_meta::api::document::{Document, DocumentEdit, DocumentKey, Documents};
 use enfilade_meta::api::root::{RootCommand, RootOutcome, RootRefusal};
 use enfilade_meta::api::work::{JobId, Queue, TaskOp, WorkStatus};
@@ -15,7 +16,6 @@ use super::state::TaskState;
 use super::{Bill, Costs, JobError, JobSpec, Progress, aside, changes, slices};
 use crate::path::watermarks::{WATERMARKS, spill_revision};
 use crate::store::Store;
-use crate::store::config::BucketConfig as _;
 use crate::store::nas::DataTiers;
 use crate::store::remotes::{self, RemoteKind};
 use crate::store::rules::{extraction, inline, lifecycle, tiering};

@@ -3,6 +3,7 @@
 //! Only the partitions that hold the bucket become due. They extend their latest pass by a scan of
 //! the changed buckets, so frequent changes do not postpone the next pass over all the others.
 
+use enfilade_meta::api::document::TypedDocument as _;
 use enfilade_meta::api::document::{DocumentKey, Documents};
 use enfilade_meta::api::key::RowPrefix;
 use enfilade_meta::api::level::Level;
@@ -13,7 +14,6 @@ use super::catalog::Job;
 use super::state::TaskState;
 use super::{JobSpec, day, schedule};
 use crate::store::Store;
-use crate::store::config::BucketConfig as _;
 use crate::store::nas::DataTiers;
 use crate::store::rules::{lifecycle, tiering};
 

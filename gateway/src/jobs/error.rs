@@ -1,5 +1,6 @@
 //! The errors of jobs.
 
+use enfilade_meta::api::document::Unreadable;
 use enfilade_meta::api::error::MetadataError;
 use enfilade_remote::RemoteError;
 
@@ -32,6 +33,13 @@ impl From<MetadataError> for JobError {
             // Even an invalid request must not end a job, or drop a queue's entry.
             error => Self::Retry(error.to_string()),
         }
+    }
+}
+
+/// An administrator can replace the document.
+impl From<Unreadable> for JobError {
+    fn from(error: Unreadable) -> Self {
+        Self::Retry(error.to_string())
     }
 }
 

@@ -18,6 +18,7 @@ pub(crate) mod extractor;
 mod lanes;
 mod metrics;
 mod pace;
+mod progress;
 pub(crate) mod read_only;
 pub(crate) mod relocation;
 mod report;
@@ -51,15 +52,15 @@ pub(crate) use self::catalog::{edit, replace};
 pub use self::error::JobError;
 pub(crate) use self::metrics::JobMetrics;
 pub(crate) use self::pace::{ClientRequest, Pacer};
+pub use self::progress::Progress;
 pub use self::report::{
-    Backlog, JobReport, TaskReport, costs, id_of, pause_cause, paused, report, reports,
+    Backlog, JobReport, TaskPhase, TaskReport, costs, id_of, pause_cause, paused, report, reports,
 };
 pub use self::runner::JobRunner;
 pub(crate) use self::scan::ScanOptions;
 pub(crate) use self::selection::Selection;
 pub(crate) use self::slices::job_of;
 pub use self::spec::{JobSpec, MoveAction, PassOptions};
-pub use self::state::Progress;
 pub(crate) use self::task::TaskContext;
 pub use crate::path::watermarks::WATERMARKS;
 use crate::store::Store;

@@ -81,13 +81,22 @@ impl JobReport {
     }
 }
 
+/// The state of a task.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum TaskPhase {
+    Waiting,
+    Running,
+    Retrying,
+    Done,
+}
+
 /// The part of a job in one partition, or a slice of that.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[schema(as = Task)]
 pub struct TaskReport {
     pub partition: u32,
-    /// `waiting`, `running`, `retrying` or `done`.
-    pub state: String,
+    pub state: TaskPhase,
     /// The gateway that runs it.
     pub holder: Option<String>,
     pub scanned: u64,
@@ -303,7 +312,7 @@ fn describe(
         bytes: progress.bytes,
         skipped: progress.skipped,
         failed: progress.failed,
-        notes: progress.notes,
+        notes: progress.lines(),
         error,
         backlog: match spec {
             JobSpec::Queue(queue) => Some(Backlog::of(*queue, partitions)),
@@ -329,15 +338,15 @@ fn tasks(job: &Job, partitions: &[WorkStatus]) -> Vec<TaskReport> {
             Shape::Drain(queue) => partition.queue(queue).is_none_or(|q| q.len == 0),
             Shape::Scan | Shape::Single => task.is_some_and(|task| task.done),
         };
-        let name = match held {
-            Some(_) => "running",
-            None if is_done => "done",
-            None if state.error.is_some() => "retrying",
-            None => "waiting",
+        let phase = match held {
+            Some(_) => TaskPhase::Running,
+            None if is_done => TaskPhase::Done,
+            None if state.error.is_some() => TaskPhase::Retrying,
+            None => TaskPhase::Waiting,
         };
         TaskReport {
             partition: partition.partition.get(),
-            state: name.to_owned(),
+            state: phase,
             holder: held.map(|task| task.holder.clone()),
             scanned: state.progress.scanned,
             error: state.error,

@@ -1,6 +1,5 @@
 //! The progress of a task, as stored in its row.
 
-use std::fmt::Display;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -10,13 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::aside::Aside;
 use super::bill::Estimate;
-
-/// With [`TEXT_MAX`], keeps a state below the row's limit of 32 KiB: JSON at most doubles the 21
-/// texts to 14,700 bytes, and the largest checkpoint takes 16,384 in hex.
-const NOTES_MAX: usize = 20;
-
-/// The most reasons for skips that are counted separately, so that other notes have room too.
-const REASONS_MAX: usize = 8;
+use super::progress::Progress;
 
 /// The longest note or error, in bytes.
 const TEXT_MAX: usize = 350;
@@ -32,110 +25,6 @@ pub(super) const BACKOFF_MAX: Duration = Duration::from_secs(30);
 
 /// The longest delay between two looks at a provider's restore. Each look is a billed request.
 pub(super) const WAIT_MAX: Duration = Duration::from_secs(15 * 60);
-
-/// The counters of a task or a job. Work that is repeated after a crash may be counted twice.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-#[serde(default)]
-pub struct Progress {
-    /// Versions or queue entries examined.
-    pub scanned: u64,
-    /// Objects that the job acted on, or would act on in a dry run.
-    pub objects: u64,
-    /// The size of those objects.
-    pub bytes: u64,
-    /// Objects that the job had to leave, such as locked or pinned ones.
-    pub skipped: u64,
-    /// Objects on which the job failed.
-    pub failed: u64,
-    /// At most 20 lines: the reasons for skips with their counts, then the first findings.
-    pub notes: Vec<String>,
-}
-
-impl Progress {
-    /// Adds a note, unless it is a repetition or there are 20 already.
-    pub fn note(&mut self, text: impl Display) {
-        if self.notes.len() < NOTES_MAX {
-            let text = printable(&text.to_string());
-            if !self.notes.contains(&text) {
-                self.notes.push(text);
-            }
-        }
-    }
-
-    /// As [`Self::note`], but the oldest finding makes room. The notes of a queue are never reset.
-    pub(crate) fn note_latest(&mut self, text: impl Display) {
-        let text = printable(&text.to_string());
-        if self.notes.len() >= NOTES_MAX
-            && !self.notes.contains(&text)
-            && let Some(oldest) = self.notes.iter().position(|note| tally_of(note).is_none())
-        {
-            self.notes.remove(oldest);
-        }
-        self.note(text);
-    }
-
-    /// Counts objects that the job had to leave. `reason` must not name an object, because skips
-    /// with the same reason share the note `COUNT skipped: REASON`.
-    pub(crate) fn skip(&mut self, count: u64, reason: impl Display) {
-        if count > 0 {
-            self.skipped += count;
-            self.tally(
-                count,
-                &format!("skipped: {}", printable(&reason.to_string())),
-            );
-        }
-    }
-
-    /// Counts a failure as [`Self::skip`] does, in the note `COUNT failed: REASON`.
-    pub(crate) fn fail(&mut self, reason: &str) {
-        self.failed += 1;
-        self.tally(1, &format!("failed: {}", printable(reason)));
-    }
-
-    fn tally(&mut self, count: u64, reason: &str) {
-        let tallies: Vec<_> = self.notes.iter().map_while(|note| tally_of(note)).collect();
-        let find = |wanted: &str| tallies.iter().position(|(_, known)| *known == wanted);
-        let reason = match find(reason) {
-            None if tallies.len() >= REASONS_MAX => match reason.starts_with("failed") {
-                true => "failed: other reasons",
-                false => "skipped: other reasons",
-            },
-            _ => reason,
-        };
-        let (found, end) = (find(reason), tallies.len());
-        let total = count.saturating_add(found.map_or(0, |index| tallies[index].0));
-        let note = format!("{total} {reason}");
-        match found {
-            Some(index) => self.notes[index] = note,
-            None => {
-                self.notes.insert(end, note);
-                self.notes.truncate(NOTES_MAX);
-            }
-        }
-    }
-
-    /// Adds the counters and notes of another task.
-    pub(crate) fn add(&mut self, other: &Self) {
-        self.scanned += other.scanned;
-        self.objects += other.objects;
-        self.bytes += other.bytes;
-        self.skipped += other.skipped;
-        self.failed += other.failed;
-        for note in &other.notes {
-            match tally_of(note) {
-                Some((count, reason)) => self.tally(count, reason),
-                None => self.note(note),
-            }
-        }
-    }
-}
-
-/// The count and the rest of a note that [`Progress::skip`] or [`Progress::fail`] wrote.
-fn tally_of(note: &str) -> Option<(u64, &str)> {
-    let (count, rest) = note.split_once(' ')?;
-    let is_tally = rest.starts_with("skipped: ") || rest.starts_with("failed: ");
-    Some((count.parse().ok().filter(|_| is_tally)?, rest))
-}
 
 /// Escapes control characters, and cuts the middle out of a long text: the cause is at its end.
 pub(super) fn printable(text: &str) -> String {
@@ -297,35 +186,6 @@ mod tests {
         };
         assert!(json(Some(7)).contains(r#""changed_after":7"#));
         assert!(!json(None).contains("changed_after"));
-    }
-
-    #[test]
-    fn skips_add_up_by_reason_over_tasks_and_outlast_other_notes() {
-        let (mut first, mut second) = (Progress::default(), Progress::default());
-        (0..30).for_each(|n| first.note(n));
-        first.skip(2, "locked");
-        second.skip(0, "nothing");
-        second.skip(1, "pinned");
-        second.skip(3, "locked");
-        first.add(&second);
-        assert_eq!((first.skipped, first.notes.len()), (6, NOTES_MAX));
-        assert_eq!(
-            first.notes[..3],
-            ["5 skipped: locked", "1 skipped: pinned", "0"]
-        );
-        (0..100).for_each(|n| first.skip(1, n));
-        let tallies = first.notes.iter().filter_map(|note| tally_of(note));
-        assert_eq!(tallies.map(|(count, _)| count).sum::<u64>(), 106);
-        assert_eq!(first.notes[REASONS_MAX], "94 skipped: other reasons");
-    }
-
-    #[test]
-    fn the_latest_note_replaces_the_oldest_finding_and_no_skip() {
-        let mut progress = Progress::default();
-        progress.skip(1, "locked");
-        (0..30).chain([29]).for_each(|n| progress.note_latest(n));
-        assert_eq!(progress.notes[..2], ["1 skipped: locked", "11"]);
-        assert_eq!(progress.notes[NOTES_MAX - 1], "29");
     }
 
     #[test]

@@ -54,7 +54,7 @@ fn undoing_rule(documents: &Documents, bucket: BucketId, prefix: &str) -> Option
         .filter_map(|key| policy.entry_for(key));
     let by_age =
         rules.find(|(_, it)| it.tier.is_some() && it.after_seconds.or(it.idle_seconds).is_some());
-    let is_tier = |name: &str| remotes::by_name(documents, name).is_some();
+    let is_tier = |name: &str| !matches!(remotes::by_name(documents, name), Ok(None));
     let rule = match by_age {
         Some((prefix, _)) => format!("the tiering rule for the prefix \"{}\"", printable(prefix)),
         None if !policy.keeps_local(prefix)
@@ -90,7 +90,11 @@ pub(super) async fn lack_of_space(
         return Ok(None);
     };
     let catalog = ClassCatalog::new(documents, profile);
-    let class = catalog.get(BucketStorage::of(documents, *bucket).class_name());
+    let settings = match BucketStorage::of(documents, *bucket) {
+        Ok(settings) => settings,
+        Err(error) => return Ok(Some(error.to_string())),
+    };
+    let class = catalog.get(settings.class_name());
     let kind = class.unwrap_or(catalog.default_class()).kind();
     let (needed, free) = (
         job.record.progress.bytes,

@@ -1,9 +1,12 @@
 //! The watermarks, the state of spilling, and the fill level that they refer to.
 
+use enfilade_meta::api::document::Unreadable;
+use enfilade_meta::api::document::from_json;
 use enfilade_meta::api::document::{DocumentEdit, DocumentKey, Documents, SPACE_SHORTAGE};
 use enfilade_meta::api::heartbeat::DriveReport;
 use enfilade_meta::api::residency::RemoteId;
 use enfilade_meta::api::root::RootView;
+use enfilade_meta::typed_document;
 use enfilade_placement::EnclosureState;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -23,10 +26,12 @@ pub struct Watermarks {
     pub tier: Option<RemoteId>,
 }
 
+typed_document!(Watermarks, WATERMARKS, from_json);
+
 impl Watermarks {
     /// Reads the watermarks, if they are set.
-    pub fn load(documents: &Documents) -> Option<Self> {
-        load(documents, WATERMARKS)
+    pub fn load(documents: &Documents) -> Result<Option<Self>, Unreadable> {
+        documents.read("")
     }
 
     /// Checks the percentages.
@@ -66,10 +71,13 @@ pub struct Shortage {
     pub exhausted: bool,
 }
 
+typed_document!(Shortage, SPACE_SHORTAGE, from_json);
+
 impl Shortage {
-    /// Reads the state; `None` while the cluster has enough space.
+    /// Reads the state; `None` while the cluster has enough space. The next measurement replaces
+    /// an unreadable one.
     pub fn load(documents: &Documents) -> Option<Self> {
-        load(documents, SPACE_SHORTAGE)
+        documents.read("").ok().flatten()
     }
 
     /// A message for the operator if spilling cannot get below the high watermark.
@@ -88,7 +96,7 @@ impl Shortage {
 
 /// Whether spilling is going to free space in a full cluster.
 pub(crate) fn expects_space(documents: &Documents) -> bool {
-    Watermarks::load(documents).is_some()
+    matches!(Watermarks::load(documents), Ok(Some(_)))
         && Shortage::load(documents).is_none_or(|shortage| !shortage.exhausted)
 }
 
@@ -97,11 +105,6 @@ pub(crate) fn spill_revision(documents: &Documents) -> Option<u64> {
     Shortage::load(documents)?.colder_than_ms?;
     let document = documents.get(&DocumentKey::cluster(SPACE_SHORTAGE, ""))?;
     Some(document.revision)
-}
-
-fn load<T: DeserializeOwned>(documents: &Documents, kind: &str) -> Option<T> {
-    let document = documents.get(&DocumentKey::cluster(kind, ""))?;
-    serde_json::from_slice(&document.body).ok()
 }
 
 fn edit(kind: &str, value: Option<impl Serialize>) -> DocumentEdit {

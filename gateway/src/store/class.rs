@@ -3,6 +3,7 @@
 use enfilade_meta::api::class::{BucketStorage, Class, Compression, STANDARD};
 use enfilade_meta::api::command::KeyOp;
 use enfilade_meta::api::document::Documents;
+use enfilade_meta::api::document::Unreadable;
 use enfilade_meta::api::extension::{Extensions, StoredClass};
 use enfilade_meta::api::record::Place;
 use enfilade_meta::api::root::Bucket;
@@ -64,6 +65,8 @@ pub(crate) enum ClassError {
          storage class, and let a lifecycle or tiering rule migrate it"
     )]
     Tier(String),
+    #[error(transparent)]
+    Unreadable(#[from] Unreadable),
 }
 
 /// Resolves the class that a request or a rule names. No name and [`STANDARD`] both mean the
@@ -74,27 +77,28 @@ pub(crate) fn resolve(
     requested: Option<&str>,
 ) -> Result<Storage, ClassError> {
     match requested {
-        None | Some(STANDARD) => Ok(of_bucket(store, bucket)),
+        None | Some(STANDARD) => Ok(of_bucket(store, bucket)?),
         Some(name) => named(store, bucket, name, true),
     }
 }
 
 /// The bucket's class.
-pub(crate) fn of_bucket(store: &Store, bucket: &Bucket) -> Storage {
-    let settings = BucketStorage::of(&store.view.documents(), bucket.id);
+pub(crate) fn of_bucket(store: &Store, bucket: &Bucket) -> Result<Storage, Unreadable> {
+    let settings = BucketStorage::of(&store.view.documents(), bucket.id)?;
     let Some(catalog) = store.view.catalog() else {
-        return Storage {
+        return Ok(Storage {
             class: StoredClass::standard(),
             kind: None,
             compresses_plain: false,
             compresses_encrypted: false,
-        };
+        });
     };
     let name = settings.class_name();
-    match catalog.storing(name).filter(|class| !class.removed) {
+    catalog.check(name)?;
+    Ok(match catalog.storing(name).filter(|class| !class.removed) {
         Some(class) => Storage::new(name, class, false, &settings),
         None => Storage::new(STANDARD, catalog.default_class(), false, &settings),
-    }
+    })
 }
 
 /// The class that a version or an upload records, for further bytes that belong to it.
@@ -114,18 +118,28 @@ pub(crate) fn is_chosen(extensions: &Extensions) -> bool {
 
 /// The class in which all bytes of a version are written again: the one that was chosen for it, if
 /// this cluster has it, or else the bucket's current class.
-pub(crate) fn of_rewrite(store: &Store, bucket: &Bucket, extensions: &Extensions) -> Storage {
+pub(crate) fn of_rewrite(
+    store: &Store,
+    bucket: &Bucket,
+    extensions: &Extensions,
+) -> Result<Storage, Unreadable> {
     let chosen = extensions.class().filter(|class| class.chosen);
-    let kept = chosen.and_then(|class| named(store, bucket, &class.name, true).ok());
-    kept.unwrap_or_else(|| of_bucket(store, bucket))
+    match chosen.map(|class| named(store, bucket, &class.name, true)) {
+        Some(Ok(kept)) => Ok(kept),
+        Some(Err(ClassError::Unreadable(error))) => Err(error),
+        Some(Err(_)) | None => of_bucket(store, bucket),
+    }
 }
 
 fn named(store: &Store, bucket: &Bucket, name: &str, chosen: bool) -> Result<Storage, ClassError> {
     let is_tier = || (store.remotes.named(name)).is_some_and(|it| it.kind == RemoteKind::Tier);
     let catalog = store.view.catalog();
+    if let Some(catalog) = &catalog {
+        catalog.check(name)?;
+    }
     match catalog.as_ref().and_then(|all| all.storing(name)) {
         Some(class) if !class.removed => {
-            let settings = BucketStorage::of(&store.view.documents(), bucket.id);
+            let settings = BucketStorage::of(&store.view.documents(), bucket.id)?;
             Ok(Storage::new(name, class, chosen, &settings))
         }
         _ if is_tier() => Err(ClassError::Tier(name.to_owned())),

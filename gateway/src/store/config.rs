@@ -4,20 +4,13 @@ use std::any::{Any, TypeId};
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use enfilade_meta::api::document::TypedDocument;
+use enfilade_meta::api::document::Unreadable;
 use enfilade_meta::api::document::{DocumentKey, Documents};
 use enfilade_meta::api::root::Bucket;
 use parking_lot::RwLock;
 
 use crate::store::{Store, StoreError, StoreResult};
-
-/// A configuration that is stored as one document per bucket.
-pub(crate) trait BucketConfig: Send + Sync + Sized + 'static {
-    /// The kind of the document. It is stored, so it never changes.
-    const KIND: &'static str;
-
-    /// Parses a stored document.
-    fn parse(body: &[u8]) -> Result<Self, String>;
-}
 
 /// The parsed form of the documents that requests have used.
 #[derive(Default)]
@@ -39,11 +32,11 @@ struct Entry {
 
 impl ConfigCache {
     /// The parsed document, or `None` if it does not exist.
-    fn get<T: BucketConfig>(
+    fn get<T: TypedDocument>(
         &self,
         documents: &Documents,
         key: DocumentKey,
-    ) -> Result<Option<Arc<T>>, String> {
+    ) -> Result<Option<Arc<T>>, Unreadable> {
         let Some(document) = documents.get(&key) else {
             return Ok(None);
         };
@@ -54,7 +47,9 @@ impl ConfigCache {
         {
             return Ok(Some(value));
         }
-        let parsed = Arc::new(T::parse(&document.body)?);
+        let Some(parsed) = documents.read_at::<T>(key.0.clone())?.map(Arc::new) else {
+            return Ok(None);
+        };
         let mut entries = self.0.write();
         entries.added += 1;
         // Pruning visits all entries, so it waits until half of them are new.
@@ -81,14 +76,9 @@ impl Store {
     ///
     /// # Errors
     /// When the document does not parse. Treating it as absent could lift a restriction.
-    pub(crate) fn config<T: BucketConfig>(&self, bucket: &Bucket) -> StoreResult<Option<Arc<T>>> {
+    pub(crate) fn config<T: TypedDocument>(&self, bucket: &Bucket) -> StoreResult<Option<Arc<T>>> {
         let key = DocumentKey::bucket(bucket.id, T::KIND);
-        self.configs
-            .get(&self.view.documents(), key)
-            .map_err(|cause| {
-                let cause = format!("bucket {}, {}: {cause}", bucket.name, T::KIND);
-                StoreError::internal("failed to parse a stored bucket configuration", cause)
-            })
+        Ok(self.configs.get(&self.view.documents(), key)?)
     }
 }
 
@@ -102,7 +92,7 @@ mod tests {
 
     struct Empty;
 
-    impl BucketConfig for Empty {
+    impl TypedDocument for Empty {
         const KIND: &'static str = "empty";
 
         fn parse(_: &[u8]) -> Result<Self, String> {

@@ -1,5 +1,6 @@
 //! The errors of the store. `front` maps them to S3 errors, and `jobs` to the next step of a job.
 
+use enfilade_meta::api::document::Unreadable;
 use enfilade_meta::api::error::MetadataError;
 
 use super::kms::KmsError;
@@ -39,6 +40,15 @@ pub(crate) enum StoreError {
     /// A bug or a corrupt document; see [`Self::internal`].
     #[error("{0}")]
     Internal(&'static str),
+}
+
+impl From<Unreadable> for StoreError {
+    fn from(error: Unreadable) -> Self {
+        Self::internal(
+            "failed to read a stored setting; see `enfilade doctor`",
+            error,
+        )
+    }
 }
 
 impl StoreError {

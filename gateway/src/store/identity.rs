@@ -14,8 +14,11 @@ use enfilade_crypto::tls::http::proxy::Proxy;
 use enfilade_crypto::{CryptoError, Keyring};
 use enfilade_iam::directory::{KEY_LIMITS, KINDS};
 use enfilade_iam::{Caller, Directory, Session, SessionError, SessionSource, secret_context};
+use enfilade_meta::api::document::Unreadable;
+use enfilade_meta::api::document::from_text;
 use enfilade_meta::api::document::{DocumentKey, Documents, Scope};
 use enfilade_meta::api::snapshots::Snapshots;
+use enfilade_meta::typed_document;
 use parking_lot::RwLock;
 use sha2::{Digest, Sha256};
 use subtle::ConstantTimeEq;
@@ -38,10 +41,13 @@ const SESSION_CONTEXT: &[u8] = b"session-token";
 /// have the provider's name.
 pub const OIDC_PROXY: &str = "oidc-proxy";
 
+pub(crate) struct OidcProxy(Proxy);
+
+typed_document!(OidcProxy, OIDC_PROXY, |body| from_text(body).map(OidcProxy));
+
 /// The proxy through which an OpenID Connect provider is reached, if it has one.
-pub fn oidc_proxy(documents: &Documents, provider: &str) -> Option<Proxy> {
-    let document = documents.get(&DocumentKey::cluster(OIDC_PROXY, provider))?;
-    str::from_utf8(&document.body).ok()?.parse().ok()
+pub fn oidc_proxy(documents: &Documents, provider: &str) -> Result<Option<Proxy>, Unreadable> {
+    Ok(documents.read(provider)?.map(|OidcProxy(proxy)| proxy))
 }
 
 /// The holder of an access key.

@@ -4,6 +4,8 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use enfilade_meta::api::document::TypedDocument;
+use enfilade_meta::api::document::Unreadable;
 use enfilade_meta::api::document::{DocumentEdit, DocumentKey, Documents, NAS_ATTACHMENT};
 use enfilade_meta::api::residency::RemoteId;
 use enfilade_meta::api::root::Bucket;
@@ -11,7 +13,6 @@ use enfilade_meta::api::work::{Message, Queue};
 use enfilade_placement::BucketId;
 use serde::{Deserialize, Serialize};
 
-use super::config::BucketConfig;
 use super::rules::tiering::Policy;
 use super::{Change, Origin, Store, StoreError, StoreResult, Write};
 
@@ -38,7 +39,7 @@ pub struct Volume {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Volumes(pub Vec<Volume>);
 
-impl BucketConfig for Volumes {
+impl TypedDocument for Volumes {
     const KIND: &'static str = "nas-volumes";
 
     fn parse(body: &[u8]) -> Result<Self, String> {
@@ -51,11 +52,9 @@ impl Volumes {
     ///
     /// # Errors
     /// When the document does not parse.
-    pub fn of(documents: &Documents, bucket: BucketId) -> Result<(Self, u64), String> {
-        match documents.get(&DocumentKey::bucket(bucket, Self::KIND)) {
-            Some(document) => Ok((Self::parse(&document.body)?, document.revision)),
-            None => Ok(Default::default()),
-        }
+    pub fn of(documents: &Documents, bucket: BucketId) -> Result<(Self, u64), Unreadable> {
+        let revision = documents.revision_of(&DocumentKey::bucket(bucket, Self::KIND));
+        Ok((documents.read_of(bucket)?.unwrap_or_default(), revision))
     }
 
     /// The edits that store the volumes, if their document still has `revision`.
@@ -87,7 +86,7 @@ pub(crate) fn is_namespace(key: &str) -> bool {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct DataTiers(pub(crate) BTreeSet<RemoteId>);
 
-impl BucketConfig for DataTiers {
+impl TypedDocument for DataTiers {
     const KIND: &'static str = "nas-tiers";
 
     fn parse(body: &[u8]) -> Result<Self, String> {

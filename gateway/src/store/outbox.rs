@@ -267,14 +267,16 @@ impl Outbox<'_> {
     /// of a conversion may have passed the key by then.
     fn reencode(&mut self, extensions: &Extensions) {
         let settings = BucketStorage::of(&self.store.view.documents(), self.bucket.id);
-        if !is_chosen(extensions) && extensions.class_name() != settings.class_name() {
+        // With unreadable settings, the entry waits until they are replaced.
+        let is_current = settings.is_ok_and(|it| it.class_name() == extensions.class_name());
+        if !is_chosen(extensions) && !is_current {
             self.queue(Queue::Reencoding, b"");
         }
     }
 
     fn extract(&mut self, extensions: &Extensions) {
         let setting = Setting::of(&self.store.view.documents(), self.bucket.id);
-        if setting.enabled && setting.permits(extensions) {
+        if setting.map_or(true, |it| it.enabled && it.permits(extensions)) {
             self.queue(Queue::Extraction, b"");
         }
     }

@@ -6,9 +6,6 @@ use enfilade_placement::BucketId;
 /// The kind of quota documents.
 pub const QUOTA: &str = "quota";
 
-/// The kind of the documents that hold QoS policies.
-pub const QOS: &str = "qos";
-
 /// The name of the root user as a subject. No other user can have it.
 pub const ROOT_USER: &str = "root";
 

@@ -6,12 +6,12 @@
 use std::time::Duration;
 
 use enfilade_meta::api::document::Documents;
+use enfilade_meta::api::document::TypedDocument;
 use enfilade_meta::api::residency::RemoteId;
 use enfilade_meta::api::work::{Item, OutboxEntry, Queue, TaskOp};
 use enfilade_remote::RemoteFailure;
 
 use crate::jobs::{DynHandler, Handler, JobError, JobSpec, TaskContext};
-use crate::store::config::BucketConfig;
 use crate::store::event::Event;
 use crate::store::remotes;
 use crate::store::rules::notification::Subscriptions;
@@ -20,13 +20,13 @@ use crate::store::rules::notification::Subscriptions;
 /// Otherwise a webhook that is gone for good could never be removed.
 const UNSUBSCRIBED_AGE_MAX_MS: u64 = 60_000;
 
-/// Describes a notification configuration that names a remote, if there is one.
+/// Describes a notification configuration that may name a remote, if there is one.
 pub fn refers_to(documents: &Documents, remote: RemoteId) -> Option<String> {
     let remote = remotes::by_id(documents, remote)?;
     let names = |all: Subscriptions| all.webhooks().contains(&remote.name.as_str());
-    let mut configured = documents.of_buckets(Subscriptions::KIND);
+    let mut configured = documents.list_of_buckets::<Subscriptions>();
     configured
-        .any(|(_, stored)| Subscriptions::parse(&stored.body).is_ok_and(names))
+        .any(|(_, read)| read.map_or(true, names))
         .then(|| "a bucket's notification configuration".to_owned())
 }
 

@@ -7,6 +7,7 @@
 mod copy;
 
 use enfilade_meta::api::command::{Conditions, ETags, KeyOp, Refusal, Versioning};
+use enfilade_meta::api::document::TypedDocument as _;
 use enfilade_meta::api::document::{DocumentKey, Documents};
 use enfilade_meta::api::key::ObjectKey;
 use enfilade_meta::api::query::{FetchedObject, VersionsQuery};
@@ -16,7 +17,6 @@ use enfilade_meta::api::work::ScannedVersion;
 use enfilade_placement::{BucketId, Stamp};
 
 use crate::jobs::{self, DynHandler, Handler, JobError, JobSpec, TaskContext};
-use crate::store::config::BucketConfig as _;
 use crate::store::rules::day;
 use crate::store::rules::lifecycle::{self, Lifecycle};
 use crate::store::rules::replication::{Rule, Rules};
@@ -81,8 +81,10 @@ pub fn obstacle(
 
 /// An expired version leaves no trace, so its key would seem not to have existed.
 fn expiry(documents: &Documents, bucket: BucketId, prefix: &str, age_ms: u64) -> Option<String> {
-    let document = documents.get(&DocumentKey::bucket(bucket, lifecycle::KIND))?;
-    let rules = Lifecycle::parse(&document.body).ok()?.rules;
+    let rules = match documents.read_of::<Lifecycle>(bucket) {
+        Ok(lifecycle) => lifecycle?.rules,
+        Err(error) => return Some(error.to_string()),
+    };
     let applying = rules.iter().filter(|rule| {
         let own = rule.filter.prefix();
         rule.enabled && (own.starts_with(prefix) || prefix.starts_with(own))

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use enfilade_gateway::subject::{QOS, Subject};
+use enfilade_gateway::subject::Subject;
 use enfilade_meta::api::document::DocumentEdit;
+use enfilade_meta::api::qos::QOS;
 use enfilade_meta::api::qos::{BANDWIDTH_MIN, QosPolicy};
 use enfilade_meta::testing::eventually;
 use futures::future::join_all;

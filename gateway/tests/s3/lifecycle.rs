@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use enfilade_gateway::jobs::TaskPhase;
 use enfilade_gateway::jobs::{self, JobReport, JobSpec};
 use enfilade_meta::api::error::MetadataError;
 use enfilade_meta::api::root::RootCommand;
@@ -52,7 +53,7 @@ pub(crate) async fn listed(client: &Client, resource: &str, element: &str) -> Ve
 /// Runs the job until every partition has completed a pass.
 pub(crate) async fn pass(cluster: &Cluster) -> JobReport {
     cluster.run_jobs();
-    let is_done = |job: &JobReport| job.tasks.iter().all(|task| task.state == "done");
+    let is_done = |job: &JobReport| job.tasks.iter().all(|task| task.state == TaskPhase::Done);
     cluster.job_until(id(), is_done).await
 }
 

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use enfilade_gateway::jobs::TaskPhase;
 use enfilade_gateway::jobs::{self, JobReport, JobSpec};
 use enfilade_gateway::tiering::rules::Policy;
 use enfilade_meta::call::{Call, WorkCall};
@@ -58,8 +59,9 @@ async fn after_a_pass(spec: &JobSpec) -> Cluster {
 }
 
 async fn await_scanned(cluster: &Cluster, spec: &JobSpec, count: u64) {
-    let is_done =
-        |job: &JobReport| job.scanned == count && job.tasks.iter().all(|it| it.state == "done");
+    let is_done = |job: &JobReport| {
+        job.scanned == count && job.tasks.iter().all(|it| it.state == TaskPhase::Done)
+    };
     let id = spec.standing_id().unwrap();
     cluster.job_until(id, is_done).await;
 }

@@ -7,7 +7,8 @@ use std::path::PathBuf;
 use anyhow::Result;
 use enfilade_admin::doctor::host::{self, Folders};
 use enfilade_admin::doctor::judge::{self, CLOCK_ADVICE, Findings};
-use enfilade_admin::model::doctor::Severity::{Failure, Warning};
+use enfilade_admin::model::health::Severity::{Failure, Warning};
+use enfilade_admin::status::codes;
 use enfilade_admin::status::ports;
 use enfilade_host::limits::{Deployment, LimitOverrides, Limits};
 use enfilade_host::settings::NodeConfig;
@@ -46,7 +47,7 @@ pub(super) async fn check(
     judge::devices(findings, [(name, &report)]);
     if os::is_clock_synchronized() == Some(false) {
         let problem = "the kernel reports that no time service disciplines the clock";
-        findings.add((Warning, "clocks"), name, problem, CLOCK_ADVICE);
+        findings.add((Warning, codes::WRONG_CLOCK), name, problem, CLOCK_ADVICE);
     }
     listeners(findings, name, config);
     if let Some(config) = config {
@@ -82,7 +83,7 @@ fn listeners(findings: &mut Findings, name: &str, config: Option<&NodeConfig>) {
             _ => "set `listen` to an address of this host, with a port above 1023".to_owned(),
         };
         let problem = format!("the {service} port cannot be bound to {address}: {error}");
-        findings.add((severity, "ports"), name, problem, advice);
+        findings.add((severity, codes::PORT_UNAVAILABLE), name, problem, advice);
     }
 }
 
@@ -110,7 +111,7 @@ async fn replicas(findings: &mut Findings, name: &str, config: &NodeConfig) {
                 "cannot connect to the metadata port of enclosure {id} at {address}: {error}"
             );
             let advice = format!("start that node, or allow TCP from this host to {address}");
-            findings.add((Failure, "ports"), name, problem, advice);
+            findings.add((Failure, codes::PORT_UNREACHABLE), name, problem, advice);
         }
     }
 }

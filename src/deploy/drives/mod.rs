@@ -19,6 +19,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use enfilade_admin::model;
+use enfilade_admin::model::states::DriveStatus;
 use enfilade_host::hardware::Sysfs;
 use enfilade_placement::units::ByteSize;
 use enfilade_placement::{ClusterId, DriveId};
@@ -344,7 +345,7 @@ fn with_file_system<'a>(known: &'a [model::Drive], uuid: &str) -> Option<&'a mod
     known
         .iter()
         .filter(has)
-        .min_by_key(|drive| drive.state == "replaced")
+        .min_by_key(|drive| drive.state == DriveStatus::Replaced)
 }
 
 /// Returns the absolute form of the path of a flag, without symbolic links. It need not exist.

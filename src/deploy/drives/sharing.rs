@@ -6,6 +6,7 @@ use std::path::Path;
 
 use anyhow::{Context as _, Result, bail};
 use enfilade_admin::model::Drive;
+use enfilade_admin::model::states::DriveStatus;
 use enfilade_host::hardware::nvme::{Namespace, Reservation};
 use enfilade_host::hardware::{Device, Sysfs};
 
@@ -22,7 +23,7 @@ pub(super) fn check<'a>(
     others: impl Iterator<Item = &'a Drive>,
 ) -> Result<()> {
     let mut users = BTreeMap::new();
-    for drive in others.filter(|drive| drive.state != "replaced") {
+    for drive in others.filter(|drive| drive.state != DriveStatus::Replaced) {
         let parts = drive.hardware.iter().flat_map(Device::parts);
         let is_local = Some(drive.enclosure) == enclosure;
         let parts = parts.filter(|(_, is_local_safe)| !(is_local && *is_local_safe));

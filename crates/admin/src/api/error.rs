@@ -3,6 +3,7 @@
 use std::fmt::Display;
 
 use axum::response::{IntoResponse, Response};
+use enfilade_meta::api::document::Unreadable;
 use enfilade_meta::api::error::MetadataError;
 use enfilade_meta::api::root::RootRefusal;
 use hyper::StatusCode;
@@ -78,6 +79,12 @@ impl From<Starting> for AdminError {
 impl From<MetadataError> for AdminError {
     fn from(error: MetadataError) -> Self {
         Self::unavailable(error)
+    }
+}
+
+impl From<Unreadable> for AdminError {
+    fn from(error: Unreadable) -> Self {
+        Self::conflict(error)
     }
 }
 

@@ -9,6 +9,7 @@ use axum::extract::{FromRequest, FromRequestParts, Path, Request};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use enfilade_meta::api::MetadataClient;
+use enfilade_meta::api::document::DocumentEdit;
 use enfilade_meta::api::document::Documents;
 use enfilade_meta::api::level::Level;
 use enfilade_meta::api::root::{RootCommand, RootReply, RootView};
@@ -135,6 +136,9 @@ pub(super) fn query_value(uri: &http::Uri, name: &str) -> Option<String> {
     Some(percent_decode_str(value).decode_utf8_lossy().into_owned())
 }
 
+/// The time allowed for an update of documents, including its retries.
+pub(super) const UPDATE_TIMEOUT: Duration = Duration::from_secs(30);
+
 /// Access to the cluster. Responds with 503 until the process has a metadata client.
 pub(crate) struct Cluster {
     pub(crate) admin: Arc<Admin>,
@@ -173,6 +177,18 @@ impl Cluster {
     /// Reads the current documents.
     pub(super) async fn documents(&self) -> Result<Arc<Documents>, AdminError> {
         Ok(timeout(FACTS_TIMEOUT, self.admin.documents()?.refresh()).await??)
+    }
+
+    /// See [`DocumentCache::update`](enfilade_meta::client::documents::DocumentCache::update).
+    pub(super) async fn update<T, F>(
+        &self,
+        decide: impl FnMut(Arc<Documents>) -> F,
+    ) -> Result<T, AdminError>
+    where
+        F: Future<Output = Result<(Vec<DocumentEdit>, T), AdminError>>,
+    {
+        let (cache, env) = (self.admin.documents()?, Env::real());
+        timeout(UPDATE_TIMEOUT, cache.update(&env, decide)).await?
     }
 
     /// Gathers the cluster state from the metadata service, with volume totals only.

@@ -11,6 +11,7 @@ mod inline;
 mod join;
 mod mistakes;
 mod openapi;
+mod unreadable;
 
 use std::sync::Arc;
 
@@ -18,6 +19,7 @@ use async_trait::async_trait;
 use base64::Engine as _;
 use bytes::Bytes;
 use enfilade_host::credentials::{RootCredentials, Token};
+use enfilade_host::run_file::ProcessState;
 use enfilade_host::settings::access::AdminAccess;
 use enfilade_host::transport::Transport;
 use enfilade_meta::env::Env;
@@ -57,7 +59,10 @@ impl Enclosures for FakeEnclosures {
         id: u32,
         how: model::StopEnclosure,
     ) -> Result<model::EnclosureResponse, EnclosureError> {
-        let state = if how.kill { "killed" } else { "stopped" }.to_owned();
+        let state = match how.kill {
+            true => ProcessState::Exited,
+            false => ProcessState::Stopped,
+        };
         Ok(model::EnclosureResponse {
             id,
             state,
@@ -256,7 +261,7 @@ async fn bodies_default_when_empty_need_no_content_type_and_are_limited() {
     largest.push_str(&" ".repeat(64 * 1024 - largest.len()));
     assert_eq!(
         as_root(&admin, line, &largest).await.json()["state"],
-        "killed"
+        "exited"
     );
     for invalid in ["{", r#"{"unknown":1}"#, &format!("{largest} ")] {
         assert_eq!(as_root(&admin, line, invalid).await.error(), 400);

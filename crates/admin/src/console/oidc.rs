@@ -9,8 +9,9 @@ use enfilade_crypto::tls::http::HttpsClient;
 use enfilade_crypto::tls::http::proxy::Proxy;
 use enfilade_host::settings::tls::is_exposed;
 use enfilade_iam::OidcProvider;
-use enfilade_meta::api::document::{DocumentKey, Documents};
+use enfilade_meta::api::document::from_json;
 use enfilade_meta::env;
+use enfilade_meta::typed_document;
 use http::header::{AUTHORIZATION, CONTENT_TYPE};
 use http::{HeaderValue, Request, StatusCode, Uri};
 use http_body_util::Full;
@@ -44,16 +45,13 @@ pub(crate) struct Settings {
     pub(crate) auth: Option<ClientAuth>,
 }
 
+typed_document!(Settings, KIND, from_json);
+
 pub(crate) fn secret_context(provider: &OidcProvider) -> Vec<u8> {
     format!("{KIND}:{}", provider.id).into_bytes()
 }
 
-impl Settings {
-    pub(crate) fn of(documents: &Documents, provider: &str) -> Option<Self> {
-        let document = documents.get(&DocumentKey::cluster(KIND, provider))?;
-        serde_json::from_slice(&document.body).ok()
-    }
-}
+impl Settings {}
 
 /// One sign-in. The browser keeps the verifier, so any process can finish what another began.
 pub(crate) struct Flow<'a> {

@@ -7,9 +7,11 @@ use std::collections::{BTreeMap, BTreeSet};
 pub use self::hosts::{devices, host};
 use enfilade_host::plural::duration;
 
-use crate::model::doctor::Severity::{Failure, Warning};
-use crate::model::doctor::{Diagnosis, Examination, Finding, Severity};
+use crate::model::doctor::{Diagnosis, Examination};
 use crate::model::health::ClientService;
+use crate::model::health::Severity::{Failure, Warning};
+use crate::model::health::{Finding, Severity};
+use crate::model::states::DriveStatus;
 use crate::model::{Drive, LocalReport, Status};
 use crate::status::codes::{self, Code};
 
@@ -67,33 +69,30 @@ impl ClockOffset {
     }
 }
 
-/// Collects findings, and merges those that differ only in their subjects.
+/// Collects the findings of `doctor`.
 #[derive(Debug, Default)]
-pub struct Findings(BTreeMap<(Severity, String, String, String), Vec<String>>);
+pub struct Findings(Vec<Finding>);
 
 impl Findings {
     /// Records that `subject` has a problem.
     pub fn add(
         &mut self,
-        (severity, check): (Severity, &str),
+        (severity, code): (Severity, Code),
         subject: &str,
         problem: impl Into<String>,
         advice: impl Into<String>,
     ) {
-        let key = (severity, check.to_owned(), problem.into(), advice.into());
-        self.0.entry(key).or_default().push(subject.to_owned());
+        self.0.push(Finding {
+            severity,
+            advice: Some(advice.into()),
+            ..code.of(subject, problem.into())
+        });
     }
 
-    /// The findings, failures first.
-    pub fn finish(self) -> Vec<Finding> {
-        let finding = |((severity, check, problem, advice), subjects)| Finding {
-            severity,
-            check,
-            problem,
-            subjects,
-            advice,
-        };
-        self.0.into_iter().map(finding).collect()
+    /// The findings, failures first. Those that differ only in their subjects are adjacent.
+    pub fn finish(mut self) -> Vec<Finding> {
+        (self.0).sort_by_cached_key(|it| (it.severity, it.code.clone(), it.problem.clone()));
+        self.0
     }
 }
 
@@ -124,7 +123,7 @@ pub(crate) fn cluster(
         for (name, ..) in sharing.iter().filter(|one| count > 1 && one.2 > 0) {
             let problem = format!("{count} enclosures run on one machine, and fail together");
             let advice = "in production, run each enclosure on its own machine";
-            findings.add((Warning, "devices"), name, problem, advice);
+            findings.add((Warning, codes::SHARED_HARDWARE), name, problem, advice);
         }
     }
     faulty_drives(&mut findings, drives, observations);
@@ -151,7 +150,7 @@ fn node<'a>(
             let problem = format!("the node sent no report from {error}");
             let advice = "run `enfilade doctor` on that host; start its node, or open its admin \
                           port to the other enclosures";
-            findings.add((severity, "nodes"), &name, problem, advice);
+            findings.add((severity, codes::NODE_SILENT), &name, problem, advice);
             return None;
         }
     };
@@ -160,7 +159,12 @@ fn node<'a>(
         let problem = "the process cannot reach a quorum of the metadata replicas";
         let advice = "start the nodes that hold metadata replicas, and open their metadata ports; \
                       if they run, see their own status or logs";
-        findings.add((Failure, "nodes"), &name, problem, advice);
+        findings.add(
+            (Failure, codes::METADATA_UNAVAILABLE),
+            &name,
+            problem,
+            advice,
+        );
     }
     Some((report, examination))
 }
@@ -173,13 +177,17 @@ fn faulty_drives(findings: &mut Findings, drives: &[Drive], observations: &[Obse
     let examinations = reports.filter_map(|report| report.examination.as_ref());
     let probed: BTreeMap<_, _> = examinations.flat_map(|one| &one.drive_faults).collect();
     for drive in drives {
-        let problem = match (drive.state.as_str(), probed.get(&drive.id)) {
-            ("replaced", _) => continue,
-            ("foreign", _) if !drive.reason.is_empty() => drive.reason.clone(),
-            ("gone" | "foreign", _) => "the node does not find the drive in its folder".to_owned(),
-            ("unreported", _) => "the node does not report the drive".to_owned(),
+        let problem = match (drive.state, probed.get(&drive.id)) {
+            (DriveStatus::Replaced, _) => continue,
+            (DriveStatus::Foreign, _) if !drive.reason.is_empty() => drive.reason.clone(),
+            (DriveStatus::Gone | DriveStatus::Foreign, _) => {
+                "the node does not find the drive in its folder".to_owned()
+            }
+            (DriveStatus::Unreported, _) => "the node does not report the drive".to_owned(),
             (_, Some(fault)) => format!("the drive fails a probe: {fault}"),
-            ("failing" | "slow", _) => format!("the drive is {}: {}", drive.state, drive.reason),
+            (DriveStatus::Failing | DriveStatus::Slow, _) => {
+                format!("the drive is {}: {}", drive.state, drive.reason)
+            }
             _ if drive.predicts_failure => {
                 format!(
                     "the drive predicts its failure: {}",
@@ -192,7 +200,12 @@ fn faulty_drives(findings: &mut Findings, drives: &[Drive], observations: &[Obse
         let severity = if is_retired { Warning } else { Failure };
         let advice = "see `enfilade drive list` for the cause; mount the drive again, or use \
                       `enfilade drive replace`";
-        findings.add((severity, "devices"), &drive.description, problem, advice);
+        findings.add(
+            (severity, codes::DRIVE_FAILED),
+            &drive.description,
+            problem,
+            advice,
+        );
     }
 }
 
@@ -205,12 +218,13 @@ fn data(findings: &mut Findings, status: &Status) {
     };
     for found in status.findings.iter().filter(|it| !it.is(codes::KEY_LOST)) {
         if Code::named(&found.code).filter(is_reported).is_some() {
-            let subject = match found.subject.as_str() {
-                "cluster" => "the cluster",
-                other => other,
-            };
-            let advice = format!("{} Run `{}`", found.impact, found.command);
-            findings.add((Failure, "devices"), subject, &found.problem, advice);
+            // A detail needs more permissions than `doctor`.
+            let (cause, detail) = (None, None);
+            findings.0.push(Finding {
+                cause,
+                detail,
+                ..found.clone()
+            });
         }
     }
 }
@@ -231,12 +245,17 @@ fn ports(findings: &mut Findings, observations: &[Observation]) {
         let missed: BTreeSet<u32> = failed.iter().map(|one| one.enclosure).collect();
         let others: Vec<_> = (live.iter().filter(|id| Some(**id) != from.enclosure)).collect();
         if others.len() > 2 && others.iter().all(|id| missed.contains(id)) {
-            let kinds: BTreeSet<&str> = failed.iter().map(|one| one.port.as_str()).collect();
+            let kinds: BTreeSet<_> = failed.iter().map(|one| one.port.to_string()).collect();
             let kinds = Vec::from_iter(kinds).join(", ");
             let problem = format!("connections to every other enclosure fail (ports: {kinds})");
             let advice = "allow these ports in the firewalls of all hosts, outgoing and \
                           incoming, and check the routes of the hosts listed";
-            findings.add((Failure, "ports"), &from.name(), problem, advice);
+            findings.add(
+                (Failure, codes::PORT_UNREACHABLE),
+                &from.name(),
+                problem,
+                advice,
+            );
             continue;
         }
         for one in failed {
@@ -255,7 +274,12 @@ fn ports(findings: &mut Findings, observations: &[Observation]) {
                  of enclosure {id} name an address that they can reach",
                 one.address
             );
-            findings.add((severity, "ports"), &from.name(), problem, advice);
+            findings.add(
+                (severity, codes::PORT_UNREACHABLE),
+                &from.name(),
+                problem,
+                advice,
+            );
         }
     }
 }
@@ -282,7 +306,12 @@ fn clocks(findings: &mut Findings, observations: &[Observation]) {
         };
         let skew = duration(skew_ms.saturating_add(500) / 1000);
         let problem = format!("the clock is {skew} {side} the cluster's median");
-        findings.add((severity, "clocks"), &one.name(), problem, CLOCK_ADVICE);
+        findings.add(
+            (severity, codes::WRONG_CLOCK),
+            &one.name(),
+            problem,
+            CLOCK_ADVICE,
+        );
     }
 }
 

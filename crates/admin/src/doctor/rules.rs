@@ -5,7 +5,8 @@ use enfilade_meta::api::document::Documents;
 use enfilade_meta::api::root::RootView;
 
 use super::judge::Findings;
-use crate::model::doctor::{Finding, Severity};
+use crate::model::health::{Finding, Severity};
+use crate::status::codes;
 
 /// The name of a kind of rule, and the way to correct one.
 const fn describe(kind: RuleKind) -> (&'static str, &'static str) {
@@ -32,7 +33,12 @@ pub(crate) fn findings(view: &RootView, documents: &Documents) -> Vec<Finding> {
             let problem =
                 format!("a {rule} covers only keys with a literal *, which is no wildcard");
             let advice = format!("unless that is intended, {remedy} without the star");
-            findings.add((Severity::Warning, "rules"), &subject, problem, advice);
+            findings.add(
+                (Severity::Warning, codes::RULE_HAS_STAR),
+                &subject,
+                problem,
+                advice,
+            );
         }
     }
     findings.finish()

@@ -21,9 +21,9 @@ use tokio::sync::Mutex;
 use self::changes::Snapshot;
 use crate::api::routes::Admin;
 use crate::model::Status;
-use crate::model::doctor::Severity;
 use crate::model::events::EventSeverity::{Error, Info, Warning};
 use crate::model::events::{Event, EventQuery, EventSeverity};
+use crate::model::health::Severity;
 use crate::status::codes::{Code, METADATA_UNAVAILABLE, VOLUMES_AT_RISK, VOLUMES_UNREADABLE};
 
 /// The older file and the current one. Each has a line of JSON for each event.

@@ -139,7 +139,7 @@ fn a_subject_is_the_same_whatever_a_process_knows_of_it() {
 
 #[test]
 fn a_finding_is_an_event_also_at_the_first_look_and_an_outage_does_not_end_it() {
-    for code in crate::status::codes::ALL {
+    for code in crate::status::codes::OF_STATUS {
         let mut open = BTreeSet::new();
         let mut look = |metadata, count: usize| {
             let mut status = Status {

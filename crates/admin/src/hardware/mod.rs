@@ -8,6 +8,8 @@ use std::collections::BTreeMap;
 
 use enfilade_host::hardware::{self, Device};
 use enfilade_meta::api::document::Documents;
+use enfilade_meta::api::document::from_json;
+use enfilade_meta::typed_document;
 use enfilade_placement::{Drive, DriveId, DriveState, EnclosureId, Topology};
 use serde::{Deserialize, Serialize};
 
@@ -15,6 +17,8 @@ use crate::status::inspect::Inspection;
 
 /// The kind of the documents, each named by its enclosure.
 const KIND: &str = "enclosure-hardware";
+
+typed_document!(EnclosureRecord, KIND, from_json);
 
 /// The body of a document.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -44,8 +48,7 @@ impl Inventory {
     /// Reads the records. They serve only to describe, so a malformed one is left out.
     pub(crate) fn new(documents: &Documents) -> Self {
         let mut inventory = Self::default();
-        for (name, document) in documents.of_kind(KIND) {
-            let record = serde_json::from_slice::<EnclosureRecord>(&document.body);
+        for (name, record) in documents.list::<EnclosureRecord>() {
             if let (Ok(id), Ok(record)) = (name.parse(), record) {
                 inventory.hosts.insert(id, record.host);
                 let drives = record.drives.into_iter().map(|one| ((id, one.id), one));

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use enfilade_meta::api::document::from_json;
 use enfilade_meta::api::document::{DocumentEdit, DocumentKey, Documents};
+use enfilade_meta::typed_document;
 use serde::{Deserialize, Serialize};
 
 /// The kind of an [`Entry`]'s document, which has its token's id. Revocation deletes it.
@@ -20,14 +22,16 @@ pub(crate) struct Entry {
     pub(crate) hosts: BTreeMap<String, String>,
 }
 
+typed_document!(Entry, KIND, from_json);
+
 pub(crate) fn key(id: &str) -> DocumentKey {
     DocumentKey::cluster(KIND, id)
 }
 
-/// The entries by id, including those that have expired.
+/// The entries by id, including those that have expired. An unreadable one admits nobody.
 pub(crate) fn all(documents: &Documents) -> impl Iterator<Item = (&str, Entry)> {
-    let stored = documents.of_kind(KIND);
-    stored.filter_map(|(id, it)| Some((id, serde_json::from_slice(&it.body).ok()?)))
+    let stored = documents.list();
+    stored.filter_map(|(id, read)| Some((id, read.ok()?)))
 }
 
 impl Entry {

@@ -2,16 +2,20 @@
 
 use std::collections::BTreeSet;
 
-use anyhow::{Context as _, Result};
+use anyhow::Result;
 use enfilade_crypto::KeyId;
+use enfilade_meta::api::document::TypedDocument as _;
+use enfilade_meta::api::document::from_json;
 use enfilade_meta::api::document::{DocumentKey, Documents};
 use enfilade_meta::api::root::RootView;
+use enfilade_meta::typed_document;
 use enfilade_placement::{Enclosure, EnclosureId, EnclosureState, Profile};
 use serde::{Deserialize, Serialize};
 
 use super::file::Keys;
 use super::notes::Notes;
 use crate::model::keyring::{KeyStatus, KeyringStatus};
+use crate::model::states::KeyState;
 
 /// Every enclosure stores every key, but only this many are recorded, or twice the required number
 /// if that is more. This bounds the size of the document and the contention for it.
@@ -26,6 +30,8 @@ pub(super) struct Manifest {
     /// The generation that the last rotation asked for.
     pub(super) requested: u32,
 }
+
+typed_document!(Manifest, "keyring", from_json);
 
 /// A master key, without its secret.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -84,18 +90,15 @@ pub(crate) fn newest_exported(documents: &Documents) -> Option<KeyId> {
 
 impl Manifest {
     pub(super) fn key() -> DocumentKey {
-        DocumentKey::cluster("keyring", "")
+        DocumentKey::cluster(Self::KIND, "")
     }
 
     /// Returns the manifest and its revision, which is 0 if there is none.
     pub(super) fn read(documents: &Documents) -> Result<(Self, u64)> {
-        let Some(document) = documents.get(&Self::key()) else {
-            return Ok((Self::default(), 0));
-        };
-        let manifest = serde_json::from_slice(&document.body);
+        let stored = documents.read("")?;
         Ok((
-            manifest.context("cannot decode the keyring document")?,
-            document.revision,
+            stored.unwrap_or_default(),
+            documents.revision_of(&Self::key()),
         ))
     }
 
@@ -170,11 +173,10 @@ impl Manifest {
             id: entry.id,
             generation: entry.generation,
             state: match Some(entry.id) {
-                id if id == self.active => "active",
-                id if id == pending => "pending",
-                _ => "retired",
-            }
-            .to_owned(),
+                id if id == self.active => KeyState::Active,
+                id if id == pending => KeyState::Pending,
+                _ => KeyState::Retired,
+            },
             creator: entry.creator.map(EnclosureId::get),
             holders: entry
                 .live_holders(view)
@@ -203,7 +205,10 @@ impl Manifest {
 
 fn warning(key: &KeyStatus, required: usize) -> Option<String> {
     let (id, holders) = (key.id, key.holders.len());
-    if key.state == "pending" && holders < required && (holders > 0 || key.creator.is_some()) {
+    if key.state == KeyState::Pending
+        && holders < required
+        && (holders > 0 || key.creator.is_some())
+    {
         Some(format!(
             "master key {id} is not in use yet: {holders} of the required {required} enclosures \
              hold it; start the enclosures that are down"

@@ -3,9 +3,12 @@
 
 use std::collections::BTreeSet;
 
-use anyhow::{Context as _, Result};
+use anyhow::Result;
 use enfilade_crypto::KeyId;
+use enfilade_meta::api::document::TypedDocument as _;
+use enfilade_meta::api::document::from_json;
 use enfilade_meta::api::document::{DocumentKey, Documents};
+use enfilade_meta::typed_document;
 use serde::{Deserialize, Serialize};
 
 /// The document `("keyring-notes", "")`.
@@ -18,18 +21,19 @@ pub(super) struct Notes {
     pub(super) abandoned: BTreeSet<KeyId>,
 }
 
+typed_document!(Notes, "keyring-notes", from_json);
+
 impl Notes {
     pub(super) fn key() -> DocumentKey {
-        DocumentKey::cluster("keyring-notes", "")
+        DocumentKey::cluster(Self::KIND, "")
     }
 
     /// Returns the notes and their revision, which is 0 if there are none.
     pub(super) fn read(documents: &Documents) -> Result<(Self, u64)> {
-        let Some(document) = documents.get(&Self::key()) else {
-            return Ok((Self::default(), 0));
-        };
-        let notes = serde_json::from_slice(&document.body);
-        let notes = notes.context("cannot decode the notes of the keyring")?;
-        Ok((notes, document.revision))
+        let stored = documents.read("")?;
+        Ok((
+            stored.unwrap_or_default(),
+            documents.revision_of(&Self::key()),
+        ))
     }
 }

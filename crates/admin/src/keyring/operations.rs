@@ -1,10 +1,12 @@
 //! The operations that the admin API offers on the keyring and on named KMS keys.
 
+use std::future::ready;
 use std::time::Duration;
 
 use anyhow::anyhow;
 use enfilade_crypto::KeyId;
 use enfilade_gateway::kms;
+use enfilade_meta::api::document::Documents;
 use enfilade_meta::api::document::{DocumentEdit, DocumentKey};
 use enfilade_meta::api::error::MetadataError;
 use enfilade_meta::api::root::RootRefusal;
@@ -14,6 +16,7 @@ use super::file::{KeyFile, Keys};
 use super::manifest::Manifest;
 use super::notes::Notes;
 use crate::model::keyring::{KeyStatus, KeyringStatus};
+use crate::model::states::KeyState;
 
 /// The maximum number of master keys. It keeps the keyring within one admin request.
 const MAX_KEYS: usize = 256;
@@ -33,6 +36,12 @@ pub enum KeyringError {
     /// A retry may succeed.
     #[error("{0:#}")]
     Unavailable(#[from] anyhow::Error),
+}
+
+impl From<RootRefusal> for KeyringError {
+    fn from(refusal: RootRefusal) -> Self {
+        Self::Conflict(refusal.to_string())
+    }
 }
 
 impl From<MetadataError> for KeyringError {
@@ -66,7 +75,8 @@ impl Custodian {
         }
         self.await_status(|status| {
             let newest = status.keys.last();
-            !status.rotating && newest.is_some_and(|key| key.held_here && key.state == "active")
+            !status.rotating
+                && newest.is_some_and(|key| key.held_here && key.state == KeyState::Active)
         })
         .await
     }
@@ -121,17 +131,18 @@ impl Custodian {
     }
 
     async fn edit_notes(&self, change: impl Fn(&mut Notes)) -> Result<KeyringStatus> {
-        loop {
-            let (mut notes, revision) = Notes::read(&*self.documents.refresh().await?)?;
+        let decide = |documents: &Documents| -> Result<_> {
+            let (mut notes, revision) = Notes::read(documents)?;
             change(&mut notes);
             let body = serde_json::to_vec(&notes).map_err(anyhow::Error::from)?;
             let edit = DocumentEdit::put(Notes::key(), body).expecting(revision);
-            match self.documents.edit(&self.env, vec![edit], None).await? {
-                Ok(_) => return self.status().await,
-                Err(RootRefusal::StaleDocument) => {}
-                Err(refusal) => return Err(KeyringError::Conflict(refusal.to_string())),
-            }
-        }
+            Ok((vec![edit], ()))
+        };
+        let update = self
+            .documents
+            .update(&self.env, |documents| ready(decide(&documents)));
+        update.await?;
+        self.status().await
     }
 
     /// Adds the keys of a backup to every enclosure. It removes none.

@@ -180,7 +180,11 @@ impl<'a> ClassReview<'a> {
     fn buckets(&self) -> BTreeMap<String, Vec<String>> {
         let mut buckets: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for bucket in self.view.buckets.values() {
-            let class = BucketStorage::of(&self.facts.documents, bucket.id).class;
+            let Ok(BucketStorage { class, .. }) =
+                BucketStorage::of(&self.facts.documents, bucket.id)
+            else {
+                continue;
+            };
             let class = class.unwrap_or_else(|| self.catalog.default_class().name.clone());
             buckets.entry(class).or_default().push(bucket.name.clone());
         }

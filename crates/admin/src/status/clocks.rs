@@ -8,7 +8,7 @@ use enfilade_placement::PartitionId;
 use super::verdict::enclosure_subject;
 use super::{Facts, codes};
 use crate::model::WrongClock;
-use crate::model::health::HealthFinding;
+use crate::model::health::Finding;
 
 pub(super) fn wrong(facts: &Facts) -> Vec<WrongClock> {
     let voters = facts.view.replicas_of(PartitionId::ROOT);
@@ -33,7 +33,7 @@ fn has_jumped_running(facts: &Facts) -> bool {
 }
 
 /// A date that a long stop explains is only a warning: the cluster has no fault, and erases late.
-pub(super) fn finding(clock: &WrongClock, facts: &Facts) -> HealthFinding {
+pub(super) fn finding(clock: &WrongClock, facts: &Facts) -> Finding {
     let id = clock.enclosure;
     let subject = enclosure_subject(id);
     let by = duration(clock.ahead_seconds.unsigned_abs());
@@ -68,7 +68,7 @@ mod tests {
     use enfilade_placement::EnclosureId;
 
     use super::*;
-    use crate::model::doctor::Severity;
+    use crate::model::health::Severity;
 
     /// The reasons for clocks that are given as (shown, trusted) hours.
     fn reasons(voters: u32, clocks: &[(u64, u64)]) -> Vec<String> {

@@ -2,12 +2,12 @@
 //!
 //! A code is a stable name, on which alerts and scripts rely.
 
-use crate::model::doctor::Severity::{self, Failure, Warning};
-use crate::model::health::{ClientService, HealthFinding, Service};
+use crate::model::health::Severity::{self, Failure, Warning};
+use crate::model::health::{ClientService, Finding, Service};
 
 /// A kind of finding.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Code {
+pub struct Code {
     pub(crate) name: &'static str,
     pub(crate) severity: Severity,
     pub(crate) clients: ClientService,
@@ -51,38 +51,40 @@ impl Code {
     }
 
     pub(crate) fn named(name: &str) -> Option<&'static Self> {
-        ALL.iter().find(|code| code.name == name)
+        OF_STATUS.iter().find(|code| code.name == name)
     }
 
     /// A finding about a part of the cluster. `problem` must name no object.
-    pub(crate) fn of(self, subject: impl Into<String>, problem: String) -> HealthFinding {
-        HealthFinding {
+    pub(crate) fn of(self, subject: impl Into<String>, problem: String) -> Finding {
+        Finding {
             code: self.name.to_owned(),
             severity: self.severity,
             subject: subject.into(),
             problem,
             impact: self.impact.to_owned(),
             command: format!("enfilade {}", self.command),
+            advice: None,
             cause: None,
             detail: None,
         }
     }
 
     /// A finding about the whole cluster.
-    pub(crate) fn found(self, problem: String) -> HealthFinding {
+    pub(crate) fn found(self, problem: String) -> Finding {
         self.of("cluster", problem)
     }
 }
 
-/// Defines each code as a constant, and lists them in `ALL`.
+/// Defines each code as a constant, and lists them.
 macro_rules! codes {
-    ($($constant:ident = $code:expr;)*) => {
-        $(pub(crate) const $constant: Code = $code;)*
-        pub(crate) const ALL: &[Code] = &[$($constant),*];
+    ($list:ident: $($constant:ident = $code:expr;)*) => {
+        $(pub const $constant: Code = $code;)*
+        pub const $list: &[Code] = &[$($constant),*];
     };
 }
 
 codes! {
+    OF_STATUS:
     METADATA_UNAVAILABLE = Code::new("metadata_unavailable", Failure,
         ["No request that needs metadata succeeds.", "doctor"])
         .reads(Service::None).writes(Service::None);
@@ -231,6 +233,31 @@ codes! {
         ["Writes beyond a quota are refused.", "quota list"]);
 }
 
+// These need an examination of hosts or documents, which only `doctor` makes.
+codes! {
+    OF_DOCTOR:
+    NODE_SILENT = Code::new("node_silent", Failure,
+        ["Its host was not checked.", "enclosure list"]);
+    CLUSTER_UNCHECKED = Code::new("cluster_unchecked", Failure,
+        ["Only this host was checked.", "status"]);
+    CONFIGURATION_UNREADABLE = Code::new("configuration_unreadable", Failure,
+        ["The node does not start.", "doctor --local"]);
+    PORT_UNAVAILABLE = Code::new("port_unavailable", Failure,
+        ["The node does not start.", "doctor --local"]);
+    FOLDER_UNSUITABLE = Code::new("folder_unsuitable", Failure,
+        ["Its data is less safe, or slower.", "drive list"]);
+    SETTING_UNREADABLE = Code::new("setting_unreadable", Failure,
+        ["What depends on it fails.", "settings discard --help"]);
+    KERNEL_UNSUITABLE = Code::new("kernel_unsuitable", Warning,
+        ["Reads or writes are slower.", "doctor --local"]);
+    LIMIT_LOW = Code::new("limit_low", Warning,
+        ["The node may run out of files or memory.", "memory"]);
+    POLICY_INEFFECTIVE = Code::new("policy_ineffective", Warning,
+        ["A part of the policy never applies.", "policy list"]);
+    RULE_HAS_STAR = Code::new("rule_has_star", Warning,
+        ["The rule may cover no key.", "doctor"]);
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -250,7 +277,7 @@ mod tests {
         let page = include_str!("../../../../docs/reference/findings.md");
         let listed = page.lines().filter(|line| line.starts_with("| `"));
         assert!(
-            listed.eq(ALL.iter().map(row)),
+            listed.eq(OF_STATUS.iter().chain(OF_DOCTOR).map(row)),
             "update docs/reference/findings.md"
         );
     }

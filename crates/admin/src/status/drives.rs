@@ -9,8 +9,9 @@ use enfilade_meta::api::root::RootView;
 use enfilade_placement::{Drive, DriveId, DriveState, Topology};
 
 use super::space::Spaces;
-use super::{Facts, present_state, word};
+use super::{Facts, present_state};
 use crate::model;
+use crate::model::states::DriveStatus;
 
 /// All drives, by enclosure and slot.
 pub(crate) fn list(facts: &Facts, processes: &[model::Process]) -> Vec<model::Drive> {
@@ -50,13 +51,13 @@ pub(crate) fn list(facts: &Facts, processes: &[model::Process]) -> Vec<model::Dr
 }
 
 /// The state that is shown for a drive. A drive that cannot be read is never shown as healthy.
-pub(crate) fn state_of(facts: &Facts, topology: &Topology, drive: &Drive) -> String {
+pub(crate) fn state_of(facts: &Facts, topology: &Topology, drive: &Drive) -> DriveStatus {
     if facts.unreported.drives.contains(&drive.id) {
-        "unreported".to_owned()
+        DriveStatus::Unreported
     } else if drive.state.is_served() && !topology.is_present(drive.id) {
-        "unreachable".to_owned()
+        DriveStatus::Unreachable
     } else {
-        word(drive.state)
+        drive.state.into()
     }
 }
 

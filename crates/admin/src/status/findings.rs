@@ -2,8 +2,8 @@
 
 use super::codes::{self, Code};
 use crate::model::Status;
-use crate::model::doctor::Severity;
-use crate::model::health::{ClientService, HealthFinding};
+use crate::model::health::Severity;
+use crate::model::health::{ClientService, Finding};
 
 /// The codes that any absent drive brings about.
 const FOLLOW_HARDWARE: [Code; 3] = [
@@ -12,7 +12,7 @@ const FOLLOW_HARDWARE: [Code; 3] = [
     codes::VOLUMES_SUSPENDED,
 ];
 
-impl HealthFinding {
+impl Finding {
     pub(crate) fn is(&self, code: Code) -> bool {
         self.code == code.name
     }
@@ -48,7 +48,7 @@ impl Status {
 
     fn texts(&self, severity: Severity) -> Vec<String> {
         let all = self.findings.iter().filter(|it| it.severity == severity);
-        all.map(HealthFinding::text).collect()
+        all.map(Finding::text).collect()
     }
 
     /// Sets all that follows from the findings. It may be repeated after more were added.
@@ -67,7 +67,7 @@ impl Status {
 
 /// Keeps a finding's cause only if that is at fault itself, so that no finding is hidden behind
 /// none.
-fn link_causes(findings: &mut [HealthFinding]) {
+fn link_causes(findings: &mut [Finding]) {
     let subjects = |codes: &[Code]| {
         let found = (findings.iter()).filter(|it| codes.iter().any(|code| it.is(*code)));
         Vec::from_iter(found.map(|it| it.subject.clone()))
@@ -98,7 +98,7 @@ mod tests {
     use super::*;
     use crate::model::health::{Service, remove_details};
 
-    fn concluded(findings: Vec<HealthFinding>) -> Status {
+    fn concluded(findings: Vec<Finding>) -> Status {
         let mut status = Status {
             findings,
             ..Status::default()
@@ -146,7 +146,7 @@ mod tests {
     #[test]
     fn no_detail_of_any_finding_survives_its_removal() {
         let with_detail = |code: &Code| code.found("it".into()).with_detail(": a/secret".into());
-        let status = concluded(codes::ALL.iter().map(with_detail).collect());
+        let status = concluded(codes::OF_STATUS.iter().map(with_detail).collect());
         assert_eq!(status.failures()[0], "it: a/secret");
         let mut json = json!(status);
         remove_details(&mut json);

@@ -3,8 +3,11 @@
 //! The forecast uses the growth of the stored bytes, which added hardware does not disturb.
 
 use anyhow::{Result, anyhow};
+use enfilade_meta::api::document::Unreadable;
+use enfilade_meta::api::document::from_json;
 use enfilade_meta::api::document::{DocumentEdit, DocumentKey, Documents};
 use enfilade_meta::env::Env;
+use enfilade_meta::typed_document;
 use enfilade_placement::{Drive, DriveId, DriveState, EnclosureId, Topology};
 
 use super::space::{default_capacity, writable};
@@ -12,6 +15,7 @@ use super::{Facts, codes};
 use crate::api::routes::Admin;
 use crate::model::Status;
 use crate::model::growth::{CapacitySample, Growth};
+use crate::model::recovery::RecoveryState;
 
 /// A document of the cluster, in JSON.
 const KIND: &str = "capacity-history";
@@ -26,11 +30,15 @@ const SAMPLES_MIN: usize = 3;
 /// Fewer days until full are a finding. Hardware takes about so long to arrive.
 const WARNING_DAYS: u64 = 45;
 
+pub(crate) struct History(Vec<CapacitySample>);
+
+typed_document!(History, KIND, |body| from_json(body).map(History));
+
 /// The samples, from the oldest.
-pub(crate) fn history(documents: &Documents) -> Vec<CapacitySample> {
-    let document = documents.get(&DocumentKey::cluster(KIND, ""));
-    let samples = document.and_then(|it| serde_json::from_slice(&it.body).ok());
-    samples.unwrap_or_default()
+pub(crate) fn history(documents: &Documents) -> Result<Vec<CapacitySample>, Unreadable> {
+    Ok(documents
+        .read("")?
+        .map_or_default(|History(samples)| samples))
 }
 
 /// The history with a new sample, if that is due. Samples from a wrong clock give way.
@@ -96,7 +104,8 @@ pub(crate) fn report(facts: &Facts, now_ms: u64, status: &mut Status) -> Option<
     let topology = &facts.view.topology;
     let empty = |it: &Drive| (it.state != DriveState::Replaced).then(|| writable(&facts.view, it));
     let capacity = |topology| default_capacity(topology, &catalog, empty).usable;
-    let samples = history(&facts.documents);
+    // Without a readable history there is no forecast.
+    let samples = history(&facts.documents).unwrap_or_default();
     let share = profile.k() as f64 / profile.width() as f64;
     let bytes_per_day = slope(&samples, now_ms).map(|raw| (raw * share) as i64);
     let rate = bytes_per_day.and_then(|it| u64::try_from(it).ok());
@@ -123,7 +132,8 @@ pub(crate) fn report(facts: &Facts, now_ms: u64, status: &mut Status) -> Option<
 impl Admin {
     /// Stores the day's sample, unless absent drives would falsify it.
     pub(crate) async fn record_capacity(&self, status: &Status, now_ms: u64) -> Result<()> {
-        let is_usable = status.drives.absent == 0 && status.recovery.state != "recovering";
+        let is_usable =
+            status.drives.absent == 0 && status.recovery.state != RecoveryState::Recovering;
         let Some(space) = status.space.filter(|_| is_usable) else {
             return Ok(());
         };
@@ -135,11 +145,11 @@ impl Admin {
         };
         let cache = self.documents()?;
         let documents = cache.current();
-        let Some(samples) = extended(history(&documents), sample) else {
+        let Some(samples) = extended(history(&documents)?, sample) else {
             return Ok(());
         };
         let key = DocumentKey::cluster(KIND, "");
-        let revision = documents.get(&key).map_or(0, |it| it.revision);
+        let revision = documents.revision_of(&key);
         let edit = DocumentEdit::put(key, serde_json::to_vec(&samples)?).expecting(revision);
         let edited = cache.edit(&Env::real(), vec![edit], None).await?;
         edited.map(drop).map_err(|refusal| anyhow!("{refusal}"))

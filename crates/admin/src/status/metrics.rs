@@ -54,7 +54,7 @@ fn findings(gauges: &Gauges, status: &Status) -> prometheus::Result<()> {
         "Findings of the status, by their code",
         &["code", "severity"],
     )?;
-    for code in codes::ALL {
+    for code in codes::OF_STATUS {
         let count = status.findings.iter().filter(|it| it.is(*code)).count();
         let labels = [code.name, &word(code.severity)];
         family.with_label_values(&labels).set(count as f64);
@@ -69,7 +69,7 @@ fn ports(gauges: &Gauges, status: &Status) -> prometheus::Result<()> {
         &["enclosure", "port"],
     )?;
     for failed in &status.unreachable_ports {
-        let labels = [failed.enclosure.to_string(), failed.port.clone()];
+        let labels = [failed.enclosure.to_string(), failed.port.to_string()];
         ports.with_label_values(&labels).set(1.0);
     }
     Ok(())

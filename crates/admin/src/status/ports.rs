@@ -13,7 +13,8 @@ use tokio::time::timeout;
 use super::codes;
 use super::verdict::enclosure_subject;
 use crate::model::UnreachablePort;
-use crate::model::health::HealthFinding;
+use crate::model::health::Finding;
+use crate::model::states::Port;
 
 /// Long enough for one retransmission of a lost SYN, which comes after a second.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(1500);
@@ -44,11 +45,11 @@ async fn probe_all(enclosures: Vec<&Enclosure>, admin: bool) -> Vec<UnreachableP
     let mut probes = Vec::new();
     for one in enclosures {
         for (port, address) in [
-            ("data", &one.shard_address),
-            ("metadata", &one.meta_address),
-            ("admin", &one.admin_address),
+            (Port::Data, &one.shard_address),
+            (Port::Metadata, &one.meta_address),
+            (Port::Admin, &one.admin_address),
         ] {
-            if !address.is_empty() && (port != "admin" || admin && has_any(one)) {
+            if !address.is_empty() && (port != Port::Admin || admin && has_any(one)) {
                 probes.push(probe(one.id.get(), port, address.clone()));
             }
         }
@@ -61,11 +62,11 @@ async fn probe_all(enclosures: Vec<&Enclosure>, admin: bool) -> Vec<UnreachableP
     failed
 }
 
-async fn probe(enclosure: u32, port: &'static str, address: String) -> Option<UnreachablePort> {
+async fn probe(enclosure: u32, port: Port, address: String) -> Option<UnreachablePort> {
     let error = exchange(&address).await.err()?;
     Some(UnreachablePort {
         enclosure,
-        port: port.to_owned(),
+        port,
         address,
         from: None,
         error,
@@ -90,7 +91,7 @@ pub async fn exchange(address: &str) -> Result<(), String> {
 }
 
 /// The finding for `status`.
-pub(crate) fn finding(failed: &UnreachablePort) -> HealthFinding {
+pub(crate) fn finding(failed: &UnreachablePort) -> Finding {
     let subject = enclosure_subject(failed.enclosure);
     let finding = codes::PORT_UNREACHABLE.of(&subject, reason(failed));
     finding.perhaps_due_to(subject)
@@ -135,7 +136,7 @@ mod tests {
         assert_eq!(failed.len(), 2, "{failed:?}");
         let named = format!("data port of enclosure 4 at {}", enclosure.shard_address);
         assert!(reason(&failed[0]).contains(&named), "{failed:?}");
-        assert_eq!(failed[1].port, "metadata");
+        assert_eq!(failed[1].port, Port::Metadata);
     }
 
     #[tokio::test(start_paused = true)]

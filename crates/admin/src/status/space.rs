@@ -12,6 +12,7 @@ use enfilade_placement::{Drive, DriveId, DriveState, EnclosureState, PoolId, Top
 use crate::model::Space;
 use crate::model::classes::Stranded;
 use crate::model::recovery::Recovery;
+use crate::model::recovery::RecoveryState;
 use crate::status::Facts;
 use crate::status::drives::DriveReports;
 
@@ -206,7 +207,7 @@ fn divide(drives: &mut BTreeMap<DriveId, Space>, sharers: &[DriveId], available:
 /// Describes the data that a restore keeps from being freed, and the next step.
 fn restore_hold(recovery: &Recovery) -> Option<&'static str> {
     match recovery.kept_seconds {
-        None if recovery.state == "recovering" => {
+        None if recovery.state == RecoveryState::Recovering => {
             Some("nothing is freed until `enfilade meta restore finish`")
         }
         None => None,
@@ -304,12 +305,16 @@ mod tests {
             ..Space::default()
         };
         for (state, kept_seconds, step) in [
-            ("recovering", None, "`enfilade meta restore finish`"),
-            ("kept", Some(60), "--discard-newer"),
-            ("kept", Some(0), "has been compared"),
+            (
+                RecoveryState::Recovering,
+                None,
+                "`enfilade meta restore finish`",
+            ),
+            (RecoveryState::Kept, Some(60), "--discard-newer"),
+            (RecoveryState::Kept, Some(0), "has been compared"),
         ] {
             let recovery = Recovery {
-                state: state.to_owned(),
+                state,
                 kept_seconds,
                 ..Recovery::default()
             };

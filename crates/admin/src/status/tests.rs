@@ -5,6 +5,7 @@ mod splits;
 
 use std::time::Duration;
 
+use enfilade_host::run_file::ProcessState;
 use enfilade_meta::api::device::FillLevel;
 use enfilade_meta::api::heartbeat::{DriveHeartbeat, SampleSummary, ScrubSummary};
 use enfilade_meta::api::level::Level;
@@ -14,6 +15,8 @@ use enfilade_placement::{
     Chain, ChainId, Drive, DriveId, Enclosure, EnclosureId, Epoch, Generation, IntentId, Profile,
     VolumeId, VolumeState,
 };
+
+use enfilade_host::plural::duration;
 
 use super::*;
 
@@ -111,17 +114,17 @@ fn with_volume(facts: &Facts, processes: &[model::Process]) -> Facts {
     facts
 }
 
-fn process(id: u32, state: &str) -> model::Process {
+fn process(id: u32, state: ProcessState) -> model::Process {
     model::Process {
         id,
         pid: Some(100 + id),
-        state: state.to_owned(),
+        state,
     }
 }
 
 #[test]
 fn a_whole_cluster_is_healthy() {
-    let status = build(&facts(), &[process(1, "running")]);
+    let status = build(&facts(), &[process(1, ProcessState::Running)]);
     assert_eq!(
         (status.healthy, status.failures(), status.warnings()),
         (true, vec![], vec![])
@@ -134,7 +137,10 @@ fn a_whole_cluster_is_healthy() {
         .map(|enclosure| enclosure.meta)
         .collect();
     assert_eq!(meta, [true, true, true, true, true, false]);
-    assert_eq!(status.enclosures[0].process, Some(process(1, "running")));
+    assert_eq!(
+        status.enclosures[0].process,
+        Some(process(1, ProcessState::Running))
+    );
     assert_eq!(
         (
             status.volumes.whole,
@@ -248,7 +254,7 @@ fn one_row_in_the_ledger_is_enough_to_be_unhealthy() {
 fn a_process_that_was_just_killed_is_a_reason_before_any_heartbeat_is_missed() {
     let ended = model::Process {
         pid: None,
-        ..process(6, "exited")
+        ..process(6, ProcessState::Exited)
     };
     let status = build(&facts(), &[ended]);
     let reasons = [
@@ -285,7 +291,7 @@ fn a_single_replica_is_warned_about_and_silence_is_never_green() {
     }
     let status = build(&facts, &[]);
     assert!(status.healthy && status.warnings()[0].contains("single replica: losing enclosure 1"));
-    let silent = unknown("nobody there", &[process(1, "running")]);
+    let silent = unknown("nobody there", &[process(1, ProcessState::Running)]);
     assert!(!silent.healthy && silent.failures()[0].contains("nobody there"));
 }
 
@@ -298,7 +304,10 @@ fn a_drive_that_was_given_up_is_no_reason_but_what_was_on_it_is() {
     assert_eq!(status.failures(), ["1 shard of a volume is missing"]);
     assert_eq!((status.drives.total, status.drives.absent), (5, 0));
     let drives = crate::status::drives::list(&with_volume(&facts, &[]), &[]);
-    assert_eq!((drives.len(), drives[1].state.as_str()), (6, "replaced"));
+    assert_eq!(
+        (drives.len(), drives[1].state.to_string().as_str()),
+        (6, "replaced")
+    );
     assert_eq!((drives[1].present, drives[1].shards), (false, 1));
     for (state, word) in [
         (DriveState::Foreign, "foreign"),
@@ -370,7 +379,10 @@ fn two_drives_with_one_uuid_are_an_alarm_for_as_long_as_somebody_says_so() {
     assert_eq!(drives[1].twins, ["enclosure 5: found in a and b"]);
     // Where it is attached nothing is wrong with it.
     assert_eq!(
-        (drives[1].state.as_str(), drives[1].reason.as_str()),
+        (
+            drives[1].state.to_string().as_str(),
+            drives[1].reason.as_str()
+        ),
         ("healthy", "")
     );
     facts.reports[0].age = Duration::from_secs(3600);

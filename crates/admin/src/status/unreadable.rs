@@ -16,7 +16,7 @@ use futures::future::join_all;
 use tokio::time::timeout;
 
 use super::{Facts, codes};
-use crate::model::health::HealthFinding;
+use crate::model::health::Finding;
 use enfilade_recovery::inventory::Inventory;
 
 /// The most blobs whose objects are named.
@@ -31,7 +31,7 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 const ON_TIER: &str = "also on a tier";
 
 /// The finding for the status, unless no member names such an object.
-pub(crate) async fn finding(inventory: &Inventory, facts: &Facts) -> Option<HealthFinding> {
+pub(crate) async fn finding(inventory: &Inventory, facts: &Facts) -> Option<Finding> {
     let blobs = facts.ledger_volumes.iter().flat_map(|volume| {
         let blobs = unreadable_blobs(&facts.view.topology, volume, &facts.ledger);
         blobs.into_iter().map(move |blob| (volume, blob))

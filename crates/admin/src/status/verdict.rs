@@ -3,11 +3,14 @@
 use enfilade_host::hardware;
 use enfilade_host::plural::counted;
 use enfilade_host::plural::duration;
+use enfilade_host::run_file::ProcessState;
 use enfilade_placement::units::ByteSize;
 use enfilade_placement::{Drive, DriveState, Enclosure, EnclosureState, Profile};
 
 use crate::model;
-use crate::model::health::HealthFinding;
+use crate::model::health::Finding;
+use crate::model::recovery::RecoveryState;
+use crate::model::states::DeviceRoom;
 use crate::status::drives::DriveReports;
 use crate::status::{Facts, group, group_name, word};
 use crate::status::{codes, durability, ports, space};
@@ -27,7 +30,7 @@ pub(super) fn failures(
     facts: &Facts,
     reports: &DriveReports<'_>,
     processes: &[model::Process],
-) -> Vec<HealthFinding> {
+) -> Vec<Finding> {
     let mut found = Vec::from_iter(processes.iter().filter_map(process_failure));
     let view = &facts.view;
     if let Some(space) = status.space.filter(|_| status.full) {
@@ -39,7 +42,7 @@ pub(super) fn failures(
     let unreported = facts.unreported.reasons(&view.topology).into_iter();
     found.extend(unreported.map(|reason| codes::DRIVES_UNREPORTED.found(reason)));
     let recovery = &status.recovery;
-    if recovery.state == "recovering" {
+    if recovery.state == RecoveryState::Recovering {
         found.push(codes::RECOVERING.found(format!(
             "the cluster was restored from a backup and is read-only, with garbage collection \
              paused: {} of {} drives have reported their shards; run `enfilade meta restore \
@@ -73,13 +76,13 @@ pub(super) fn failures(
     found
 }
 
-fn no_leader(group: &model::Group) -> HealthFinding {
+fn no_leader(group: &model::Group) -> Finding {
     let name = group_name(group.id);
     codes::NO_LEADER.of(&name, format!("{name} has no leader"))
 }
 
 /// The faults of a metadata group.
-fn group_failures(group: &model::Group) -> Vec<HealthFinding> {
+fn group_failures(group: &model::Group) -> Vec<Finding> {
     let name = group_name(group.id);
     let mut found = Vec::from_iter(group.leader.is_none().then(|| no_leader(group)));
     for id in &group.catching_up {
@@ -114,7 +117,7 @@ fn enclosure_reason(enclosure: &Enclosure, facts: &Facts) -> String {
 }
 
 /// The faults of volumes and of the data in them.
-fn data_failures(status: &model::Status) -> Vec<HealthFinding> {
+fn data_failures(status: &model::Status) -> Vec<Finding> {
     let mut found = Vec::new();
     let (volumes, missing) = (&status.volumes, &status.missing);
     if volumes.unreadable > 0 {
@@ -149,10 +152,11 @@ fn data_failures(status: &model::Status) -> Vec<HealthFinding> {
             "ranges of fragments are",
         );
         let recovery = &status.recovery;
-        let state = match recovery.state == "recovering" || recovery.kept_seconds.is_some() {
-            true => "not yet compared since the restore, or missing or corrupt",
-            false => "missing or corrupt",
-        };
+        let state =
+            match recovery.state == RecoveryState::Recovering || recovery.kept_seconds.is_some() {
+                true => "not yet compared since the restore, or missing or corrupt",
+                false => "missing or corrupt",
+            };
         found.push(codes::FRAGMENTS_MISSING.found(format!("{subject} {state}")));
     }
     let unclear = status.drives.samples.unclear;
@@ -172,10 +176,10 @@ fn data_failures(status: &model::Status) -> Vec<HealthFinding> {
 }
 
 /// The faults of a metadata device (PROTOCOLS 8).
-fn device_failures(device: &model::MetaDevice) -> Vec<HealthFinding> {
+fn device_failures(device: &model::MetaDevice) -> Vec<Finding> {
     let (id, folder) = (device.enclosure, &device.folder);
     let mut found = Vec::new();
-    if device.room == "full" {
+    if device.room == DeviceRoom::Full {
         let (percent, capacity) = (device.percent(), ByteSize::bytes(device.capacity));
         found.push(codes::METADATA_DEVICE_FULL.of(enclosure_subject(id), format!(
             "the metadata device of enclosure {id} is full ({percent} % of {capacity}, {folder}): \
@@ -194,7 +198,7 @@ fn device_failures(device: &model::MetaDevice) -> Vec<HealthFinding> {
 }
 
 /// The faults of a drive.
-fn drive_failures(drive: &Drive, facts: &Facts, reports: &DriveReports<'_>) -> Vec<HealthFinding> {
+fn drive_failures(drive: &Drive, facts: &Facts, reports: &DriveReports<'_>) -> Vec<Finding> {
     let id = drive.id;
     let prediction = device_warning(drive, facts).filter(|_| endangers_data(drive, facts));
     let prediction =
@@ -254,19 +258,20 @@ fn device_warning(drive: &Drive, facts: &Facts) -> Option<String> {
 }
 
 /// The fault of a supervised process that is not running.
-pub(super) fn process_failure(process: &model::Process) -> Option<HealthFinding> {
+pub(super) fn process_failure(process: &model::Process) -> Option<Finding> {
     let model::Process { id, state, .. } = process;
-    let problem = format!("the process of enclosure {id} is {state}");
-    (state != "running").then(|| codes::PROCESS_ENDED.of(enclosure_subject(id), problem))
+    let problem = format!("the process of enclosure {id} is {}", word(state));
+    (*state != ProcessState::Running)
+        .then(|| codes::PROCESS_ENDED.of(enclosure_subject(id), problem))
 }
 
 /// The number of scrub periods after which an unscrubbed drive causes a warning.
 const SCRUB_LATE: u64 = 2;
 
 /// Metadata devices that are nearly full (PROTOCOLS 8).
-fn tight_devices(status: &model::Status) -> impl Iterator<Item = HealthFinding> {
+fn tight_devices(status: &model::Status) -> impl Iterator<Item = Finding> {
     let tight = status.meta_devices.iter();
-    let tight = tight.filter(|one| one.room == "tight");
+    let tight = tight.filter(|one| one.room == DeviceRoom::Tight);
     tight.map(|device| {
         let (id, folder, percent) = (device.enclosure, &device.folder, device.percent());
         let capacity = ByteSize::bytes(device.capacity);
@@ -280,7 +285,7 @@ fn tight_devices(status: &model::Status) -> impl Iterator<Item = HealthFinding> 
 }
 
 /// Warnings for a cluster that tolerates fewer failures than its erasure code suggests.
-fn durability_warnings(status: &model::Status, facts: &Facts) -> Vec<HealthFinding> {
+fn durability_warnings(status: &model::Status, facts: &Facts) -> Vec<Finding> {
     let mut found = Vec::new();
     let m = facts.view.profile.map_or(0, Profile::m);
     let data = facts.tally.tolerance.map_or(m, |all| all.enclosures);
@@ -319,7 +324,7 @@ pub(super) fn warnings(
     status: &model::Status,
     facts: &Facts,
     reports: &DriveReports<'_>,
-) -> Vec<HealthFinding> {
+) -> Vec<Finding> {
     let mut found = Vec::new();
     if let Some(seconds) = status.recovery.kept_seconds {
         found.push(codes::RESTORE_KEEPS_DATA.found(format!(
@@ -385,7 +390,7 @@ pub(super) fn warnings(
     found
 }
 
-fn enclosure_warnings(status: &model::Status, facts: &Facts) -> Vec<HealthFinding> {
+fn enclosure_warnings(status: &model::Status, facts: &Facts) -> Vec<Finding> {
     let mut found = Vec::new();
     if let Some(short) = durability::shortfall(&facts.view.topology, &facts.tally) {
         let (id, bytes) = (short.enclosure, ByteSize::bytes(short.bytes));

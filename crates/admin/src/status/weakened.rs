@@ -5,7 +5,7 @@ use enfilade_placement::plan::Exposure;
 
 use super::{Facts, codes};
 use crate::model::Volumes;
-use crate::model::health::HealthFinding;
+use crate::model::health::Finding;
 
 /// Counts the weakened volumes. Failed hardware sets the standard until an operator drains or
 /// removes it, so that a repair onto fewer enclosures is reported.
@@ -31,7 +31,7 @@ pub(super) fn count(facts: &Facts) -> usize {
 }
 
 /// The warnings about the spread of volumes. A widened class shares enclosures by design.
-pub(super) fn warnings(volumes: &Volumes, facts: &Facts) -> Vec<HealthFinding> {
+pub(super) fn warnings(volumes: &Volumes, facts: &Facts) -> Vec<Finding> {
     let mut warnings = Vec::new();
     let catalog = facts.catalog().filter(|it| it.is_superseded(it.standard()));
     let widened = catalog.and_then(|it| facts.tally.kinds.get(&it.default_class().kind()));

@@ -4,10 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use enfilade_meta::api::document::from_json;
 use enfilade_meta::api::document::{DocumentEdit, DocumentKey, Documents};
 use enfilade_meta::api::moves::Subject;
 use enfilade_meta::api::root::{RootCommand, RootView};
 use enfilade_meta::env::Env;
+use enfilade_meta::typed_document;
 use enfilade_placement::liveness::avalanche_limit;
 use enfilade_placement::{Drive, DriveId};
 
@@ -83,16 +85,15 @@ async fn drain_next(admin: Arc<Admin>, env: &Env) -> Result<Duration, AdminError
     Ok(RETRY)
 }
 
+pub(crate) struct StoredDrains(Vec<(DriveId, u64)>);
+
+typed_document!(StoredDrains, KIND, |body| from_json(body).map(StoredDrains));
+
 /// The revision of the document, and its content.
 fn drains(documents: &Documents) -> Result<(u64, Drains), AdminError> {
-    let Some(document) = documents.get(&DocumentKey::cluster(KIND, "")) else {
-        return Ok((0, Drains::new()));
-    };
-    let drains = serde_json::from_slice::<Vec<(DriveId, u64)>>(&document.body);
-    Ok((
-        document.revision,
-        Drains::from_iter(drains.map_err(AdminError::internal)?),
-    ))
+    let stored = documents.read("")?.map_or_default(|StoredDrains(all)| all);
+    let revision = documents.revision_of(&DocumentKey::cluster(KIND, ""));
+    Ok((revision, Drains::from_iter(stored)))
 }
 
 /// The drives that predict their failure, have never been drained for it, and pass the brake. A

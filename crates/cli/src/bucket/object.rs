@@ -54,7 +54,7 @@ fn text(object: &ObjectCopies) -> String {
     let state = match &object.restored_until {
         Some(end) => format!("{} until {end}", object.state),
         None if object.offline => format!("{}; offline until a restore has finished", object.state),
-        None => object.state.clone(),
+        None => object.state.to_string(),
     };
     let rule = |rule: &Rule| format!("{}: {}", path(bucket, &rule.prefix), describe(rule));
     let missing = Some(object.missing.join(", ")).filter(|names| !names.is_empty());
@@ -75,7 +75,8 @@ fn text(object: &ObjectCopies) -> String {
     let mut rows = vec![header.map(str::to_owned).to_vec()];
     rows.extend(object.copies.iter().map(|copy| {
         let since = copy.since.as_deref().unwrap_or("-");
-        let cells = [&copy.place, &copy.kind, &copy.state, since, &copy.location];
+        let (kind, state) = (copy.kind.to_string(), copy.state.to_string());
+        let cells = [&copy.place, &kind, &state, since, &copy.location];
         cells.map(str::to_owned).to_vec()
     }));
     let facts = render::table(&facts.collect::<Vec<_>>());

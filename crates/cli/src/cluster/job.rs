@@ -7,6 +7,8 @@ use std::time::{Duration, UNIX_EPOCH};
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::{Args, Subcommand};
 use enfilade_admin::model::jobs::{Job, JobCosts, SetBudget};
+use enfilade_admin::status::word;
+use enfilade_gateway::jobs::TaskPhase;
 use enfilade_gateway::jobs::{AsideEntry, JobState};
 use enfilade_host::plural::counted;
 use enfilade_meta::env::Env;
@@ -303,7 +305,11 @@ fn counts(job: &Job) -> String {
 
 /// The share of a submitted job that is complete, in percent, if it is known.
 fn percent(job: &Job) -> Option<u64> {
-    let done = job.tasks.iter().filter(|task| task.state == "done").count();
+    let done = job
+        .tasks
+        .iter()
+        .filter(|task| task.state == TaskPhase::Done)
+        .count();
     let by_tasks = (job.tasks.len() > 1).then(|| (done * 100 / job.tasks.len()) as u64);
     let by_versions = (job.total).and_then(|total| (job.scanned * 100).checked_div(total));
     match job.state {
@@ -338,12 +344,12 @@ fn bar(job: &Job, bytes: u64, elapsed: Duration) -> String {
 
 /// The state, with a running job's activity.
 fn activity(job: &Job) -> &'static str {
-    let any = |state: &str| job.tasks.iter().any(|task| task.state == state);
+    let any = |state| job.tasks.iter().any(|task| task.state == state);
     match job.state {
         JobState::Running if job.error.is_some() => "retrying",
-        JobState::Running if any("running") => "running",
-        JobState::Running if job.standing && !any("waiting") => "idle",
-        JobState::Running if any("waiting") => "waiting",
+        JobState::Running if any(TaskPhase::Running) => "running",
+        JobState::Running if job.standing && !any(TaskPhase::Waiting) => "idle",
+        JobState::Running if any(TaskPhase::Waiting) => "waiting",
         state => state.name(),
     }
 }
@@ -425,7 +431,7 @@ fn details(job: &Job, costs: &JobCosts) -> String {
         rows.extend(job.tasks.iter().map(|task| {
             vec![
                 task.partition.to_string(),
-                task.state.clone(),
+                word(task.state),
                 task.holder.clone().unwrap_or_else(|| "-".to_owned()),
                 task.scanned.to_string(),
             ]

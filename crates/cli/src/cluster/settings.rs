@@ -5,6 +5,7 @@ use std::time::Duration;
 use anyhow::Result;
 use clap::{Args, Subcommand};
 use enfilade_admin::model::Tuning;
+use enfilade_admin::model::identity::Name;
 use enfilade_admin::model::inline::InlineDays;
 use enfilade_gateway::jobs::REAL_DAY;
 use enfilade_host::parse::{self, millionths, seconds};
@@ -13,6 +14,7 @@ use enfilade_placement::units::ByteSize;
 
 use crate::AdminArgs;
 use crate::commands::{client, print, show};
+use crate::render::printable;
 
 const ROUTE: &str = "settings";
 
@@ -23,6 +25,13 @@ pub enum SettingsCommand {
     Show(AdminArgs),
     /// Changes the given settings. All processes apply them within seconds.
     Set(SettingsSetArgs),
+    /// Deletes a stored setting that `doctor` reports as unreadable, so that it can be set again.
+    Discard {
+        /// Name of the setting, as `doctor` prints it.
+        name: String,
+        #[command(flatten)]
+        admin: AdminArgs,
+    },
 }
 
 /// Flags of `settings set`.
@@ -61,6 +70,13 @@ pub struct SettingsSetArgs {
 pub(crate) async fn run(command: &SettingsCommand) -> Result<()> {
     match command {
         SettingsCommand::Show(args) => show(args, ROUTE, format_settings).await,
+        SettingsCommand::Discard { name, admin } => {
+            let request = Name { name: name.clone() };
+            let done: Name = client(admin)?.post("settings/discard", &request).await?;
+            print(admin, &done, || {
+                format!("setting {} discarded\n", printable(name))
+            })
+        }
         SettingsCommand::Set(args) => {
             let wanted = Tuning {
                 drive_failures_ppm: args.drive_failures,

@@ -1,14 +1,14 @@
 //! The first lines of `enfilade status`: the effect on clients, the verdict, and the causes.
 
 use enfilade_admin::model::Status;
-use enfilade_admin::model::doctor::Severity;
-use enfilade_admin::model::health::HealthFinding;
+use enfilade_admin::model::health::Finding;
+use enfilade_admin::model::health::Severity;
 
 /// More findings of one kind become one line.
 const ALIKE_MAX: usize = 3;
 
 /// A failure comes with its impact, and with its command unless its text has one.
-fn describe(finding: &HealthFinding, others: usize) -> String {
+fn describe(finding: &Finding, others: usize) -> String {
     let mut text = finding.text();
     if others > 0 {
         text = format!("{text} (and {others} more like it)");
@@ -32,7 +32,7 @@ pub(crate) fn lines(status: &Status, is_whole: bool) -> Vec<(&'static str, Strin
     let causes = status.findings.iter();
     let causes = Vec::from_iter(causes.filter(|it| is_whole || it.cause.is_none()));
     for (index, finding) in causes.iter().enumerate() {
-        let is_alike = |other: &&&HealthFinding| other.code == finding.code;
+        let is_alike = |other: &&&Finding| other.code == finding.code;
         let alike = causes.iter().filter(is_alike).count();
         let is_merged = !is_whole && alike > ALIKE_MAX;
         if !is_merged || !causes[..index].iter().any(|other| is_alike(&other)) {
@@ -56,7 +56,7 @@ mod tests {
     #[test]
     fn clients_come_first_and_each_cause_has_one_line() {
         let mut status = unknown("it is away", &[]);
-        let finding = |code: &str, cause: Option<&str>| HealthFinding {
+        let finding = |code: &str, cause: Option<&str>| Finding {
             code: code.to_owned(),
             problem: code.to_owned(),
             impact: "It hurts.".to_owned(),

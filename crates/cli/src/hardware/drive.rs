@@ -4,6 +4,7 @@ use anyhow::{Result, bail};
 use clap::{ArgGroup, Args, Subcommand};
 use enfilade_admin::model::classes::{LabelledDrives, SetLabel};
 use enfilade_admin::model::service::{BayLed, LocateDrive};
+use enfilade_admin::model::states::DriveStatus;
 use enfilade_admin::model::{self, MoveRequest, MoveResponse};
 use enfilade_host::parse;
 use enfilade_host::plural::counted;
@@ -133,8 +134,11 @@ pub fn find<'a>(all: &'a [model::Drive], name: &str) -> Result<&'a model::Drive>
     };
     let mut found: Vec<_> = all.iter().filter(is_named).collect();
     // A device that was erased and added again has been two drives.
-    if found.iter().any(|drive| drive.state != "replaced") {
-        found.retain(|drive| drive.state != "replaced");
+    if found
+        .iter()
+        .any(|drive| drive.state != DriveStatus::Replaced)
+    {
+        found.retain(|drive| drive.state != DriveStatus::Replaced);
     }
     let name = render::printable(name);
     match found[..] {

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Result, bail};
 use clap::{Args, Subcommand};
+use enfilade_admin::model::states::MoveStage;
 use enfilade_admin::model::{Blocked, BlockedCause, MoveRequest, MoveResponse, Moves};
 use enfilade_host::plural::counted;
 use enfilade_placement::units::ByteSize;
@@ -119,7 +120,7 @@ async fn watch(args: &AdminArgs) -> Result<()> {
 /// Moves whose shard is still being copied or rebuilt.
 fn copying(moves: &Moves) -> usize {
     let all = moves.under_way.iter();
-    all.filter(|one| one.stage == "make").count()
+    all.filter(|one| one.stage == MoveStage::Make).count()
 }
 
 /// The final line of `--watch` or the work that is left undone; `None` while data remains that can
@@ -248,6 +249,7 @@ fn status(moves: &Moves) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use enfilade_admin::model::states::MoveReason;
 
     #[test]
     fn a_watch_ends_when_the_data_has_moved_and_says_what_it_waits_for_until_then() {
@@ -277,11 +279,11 @@ mod tests {
             member: 0,
             from: None,
             to: String::new(),
-            reason: "drain".to_owned(),
-            stage: "make".to_owned(),
+            reason: MoveReason::Drain,
+            stage: MoveStage::Make,
         });
         assert_eq!(outcome(&moves), None);
-        moves.under_way[0].stage = "check".to_owned();
+        moves.under_way[0].stage = MoveStage::Check;
         let done = outcome(&moves).unwrap().unwrap();
         assert!(done.starts_with("all data has moved"));
         // A rebuild that is not planned yet, and one that waits for a drive.

@@ -5,6 +5,7 @@ use std::fmt::Write as _;
 use anyhow::Result;
 use clap::{Args, Subcommand};
 use enfilade_admin::model::extents;
+use enfilade_admin::model::recovery::RecoveryState;
 use enfilade_admin::model::recovery::{FinishRequest, GonePage, NewerPage, NewerRequest, Recovery};
 use enfilade_host::plural::duration;
 use serde::Serialize;
@@ -132,7 +133,7 @@ fn state(recovery: &Recovery) -> String {
              if only absent drives can have some of the keys, it first waits 2 min for them\n"
                 .to_owned()
         }
-        None if recovery.state == "recovering" => format!(
+        None if recovery.state == RecoveryState::Recovering => format!(
             "the cluster is recovering: it is read-only and garbage collection is paused\n\
              {origin}{told} of {drives} drives have reported their shards\n\
              list data newer than the backup with --newer and lost data with --gone, then run \
@@ -245,7 +246,7 @@ mod tests {
     fn only_a_verdict_calls_a_restore_complete() {
         for seconds in [0, 3600] {
             let ended = Recovery {
-                state: "kept".to_owned(),
+                state: RecoveryState::Kept,
                 kept_seconds: Some(seconds),
                 ..Recovery::default()
             };
@@ -259,7 +260,7 @@ mod tests {
     fn the_time_of_the_metadata_is_shown_only_if_it_is_known() {
         let text_at = |backup_time| {
             text(&Recovery {
-                state: "recovering".to_owned(),
+                state: RecoveryState::Recovering,
                 backup_time,
                 ..Recovery::default()
             })

@@ -237,7 +237,7 @@ async fn watermarks(args: &WatermarksArgs) -> Result<()> {
         None => client.get("tiering/watermarks").await?,
     };
     print(&args.admin, &marks, || {
-        let mut rows = vec![vec!["state".to_owned(), marks.state.clone()]];
+        let mut rows = vec![vec!["state".to_owned(), marks.state.to_string()]];
         let mut row = |name: &str, value| rows.push(vec![name.to_owned(), value]);
         if let Some(fill) = marks.fill_percent {
             row("fill", format!("{fill} %"));

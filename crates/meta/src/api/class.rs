@@ -13,8 +13,12 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::document::{DocumentEdit, DocumentKey, Documents};
-use super::encoding::{decode, encode};
+use super::encoding::encode;
 use super::root::RootView;
+use crate::api::document::TypedDocument;
+use crate::api::document::Unreadable;
+use crate::api::document::from_postcard;
+use crate::typed_document;
 
 /// The name of the built-in class, which has the cluster's profile and uses any drive.
 pub const STANDARD: &str = "STANDARD";
@@ -80,6 +84,8 @@ pub struct Class {
     pub removed: bool,
 }
 
+typed_document!(Class, CLASS_KIND, from_postcard);
+
 impl Class {
     /// A class without an intent or compression.
     pub fn new(name: &str, profile: Profile, pool: PoolId) -> Self {
@@ -123,6 +129,8 @@ pub struct Pool {
     pub drives: BTreeSet<DriveId>,
 }
 
+typed_document!(Pool, POOL_KIND, from_postcard);
+
 impl Pool {
     /// The edit that stores the pool.
     pub fn put(&self) -> DocumentEdit {
@@ -142,12 +150,12 @@ pub struct BucketStorage {
     pub compress_encrypted: bool,
 }
 
+typed_document!(BucketStorage, STORAGE_KIND, from_postcard);
+
 impl BucketStorage {
     /// The settings of a bucket, or the defaults if it has none.
-    pub fn of(documents: &Documents, bucket: BucketId) -> Self {
-        let document = documents.get(&DocumentKey::bucket(bucket, STORAGE_KIND));
-        let settings = document.and_then(|document| decode(&document.body).ok());
-        settings.unwrap_or_default()
+    pub fn of(documents: &Documents, bucket: BucketId) -> Result<Self, Unreadable> {
+        Ok(documents.read_of(bucket)?.unwrap_or_default())
     }
 
     /// The edit that stores the settings. It deletes the document if they are the defaults.
@@ -173,6 +181,12 @@ impl BucketStorage {
     }
 }
 
+/// The name of the default class.
+struct DefaultClass(String);
+
+typed_document!(DefaultClass, DEFAULT_KIND, |body| from_postcard(body)
+    .map(DefaultClass));
+
 /// All classes and pools at one revision of the documents.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClassCatalog {
@@ -182,19 +196,48 @@ pub struct ClassCatalog {
     pools: BTreeMap<PoolId, Pool>,
     /// The name of the default class, if one was set.
     default: Option<String>,
+    /// The documents that do not parse.
+    unreadable: Vec<Unreadable>,
+}
+
+/// The documents of a type that parse. The others are added to `errors`.
+fn readable<T: TypedDocument>(documents: &Documents, errors: &mut Vec<Unreadable>) -> Vec<T> {
+    let all = documents.list().map(|(_, read)| read);
+    all.filter_map(|read| read.map_err(|error| errors.push(error)).ok())
+        .collect()
 }
 
 impl ClassCatalog {
     /// Parses the documents. `profile` is the cluster's. The cost grows with the number of labelled
     /// drives, so request paths should cache the result.
     pub fn new(documents: &Documents, profile: Profile) -> Self {
-        let bodies = |kind| documents.of_kind(kind).map(|(_, document)| &document.body);
-        let classes = bodies(CLASS_KIND).filter_map(|body| decode::<Class>(body).ok());
-        let pools = bodies(POOL_KIND).filter_map(|body| decode::<Pool>(body).ok());
+        let mut unreadable = Vec::new();
+        let classes = readable::<Class>(documents, &mut unreadable);
+        let pools = readable::<Pool>(documents, &mut unreadable);
+        let default = readable::<DefaultClass>(documents, &mut unreadable).pop();
         Self {
-            default: bodies(DEFAULT_KIND).find_map(|body| decode(body).ok()),
+            default: default.map(|name| name.0),
+            unreadable,
             ..Self::from_parts(profile, classes, pools)
         }
+    }
+
+    /// The documents of classes and pools that do not parse.
+    pub fn unreadable(&self) -> &[Unreadable] {
+        &self.unreadable
+    }
+
+    /// Checks that the class which stores the versions that record `name` is known. Otherwise
+    /// [`Self::storing`] would name a class with other protection, or none.
+    pub fn check(&self, name: &str) -> Result<(), Unreadable> {
+        let follows_default = name == STANDARD;
+        let name = (self.default.as_deref().filter(|_| follows_default)).unwrap_or(name);
+        let is_needed = |it: &&Unreadable| match it.key.kind.as_str() {
+            DEFAULT_KIND => follows_default,
+            kind => kind == CLASS_KIND && it.key.name == name,
+        };
+        let found = self.unreadable.iter().find(is_needed);
+        found.cloned().map_or(Ok(()), Err)
     }
 
     /// Builds a catalog from parsed documents.
@@ -211,6 +254,7 @@ impl ClassCatalog {
             added,
             pools: pools.into_iter().map(|pool| (pool.id, pool)).collect(),
             default: None,
+            unreadable: Vec::new(),
         }
     }
 
@@ -377,7 +421,7 @@ mod tests {
                 compression,
                 compress_encrypted,
             };
-            let read = BucketStorage::of(&documents([settings.put(bucket)]), bucket);
+            let read = BucketStorage::of(&documents([settings.put(bucket)]), bucket).unwrap();
             [false, true].map(|sealed| read.compression_in(&class, sealed) == Compression::Zstd)
         };
         assert_eq!(compresses(None, false), [true, false]);

@@ -3,12 +3,15 @@
 //! The state machine does not interpret their bodies, so a new kind needs no new command. Processes
 //! keep a full copy in a [`crate::client::documents::DocumentCache`].
 
+mod typed;
+
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 use enfilade_placement::BucketId;
 use serde::{Deserialize, Serialize};
 
+pub use self::typed::{TypedDocument, Unreadable, from_json, from_postcard, from_text};
 use super::encoding::{bytes_field, optional_bytes};
 
 /// The kind of a bucket's object lock configuration. While it exists, versioning stays enabled.

@@ -4,8 +4,14 @@
 use enfilade_placement::GatewayId;
 use serde::{Deserialize, Serialize};
 
-use super::document::{Document, DocumentKey};
-use super::encoding::{decode, encode};
+use super::document::DocumentKey;
+use super::encoding::encode;
+use crate::api::document::from_postcard;
+use crate::api::document::{Document, TypedDocument as _};
+use crate::typed_document;
+
+/// The kind of the documents that hold the policies of users and buckets.
+pub const QOS: &str = "qos";
 
 /// The kind of the cluster documents that hold the policies of the built-in tenants.
 const BUILT_IN_KIND: &str = "qos-built-in";
@@ -33,6 +39,8 @@ pub struct QosPolicy {
     pub share: Option<u8>,
 }
 
+typed_document!(QosPolicy, QOS, from_postcard);
+
 /// The reason why a policy is impossible.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum QosPolicyError {
@@ -51,11 +59,6 @@ pub enum QosPolicyError {
 }
 
 impl QosPolicy {
-    /// Reads a policy. An unreadable document counts as no policy.
-    pub fn of(document: &Document) -> Self {
-        decode(&document.body).unwrap_or_default()
-    }
-
     /// The body of the policy's document.
     pub fn body(&self) -> Vec<u8> {
         encode(self)
@@ -112,9 +115,9 @@ impl BuiltIn {
         DocumentKey::cluster(BUILT_IN_KIND, self.name())
     }
 
-    /// The tenant's percentage under the policy in `document`.
+    /// The tenant's percentage. An unreadable policy must not stop repairs, so it sets none.
     pub fn share(self, document: Option<&Document>) -> u8 {
-        let share = document.and_then(|document| QosPolicy::of(document).share);
+        let share = document.and_then(|it| QosPolicy::parse(&it.body).ok()?.share);
         share.unwrap_or(self.default_share()).clamp(1, 100)
     }
 }
@@ -218,7 +221,7 @@ mod tests {
             revision: 1,
             body: policy.body().into(),
         };
-        assert_eq!(QosPolicy::of(&document), policy);
+        assert_eq!(QosPolicy::parse(&document.body), Ok(policy));
         assert_eq!(BuiltIn::Repair.share(Some(&document)), 40);
         assert_eq!(BuiltIn::Repair.share(None), 20);
     }

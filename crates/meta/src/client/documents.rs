@@ -1,16 +1,24 @@
 //! A process's copy of all documents, kept up to date incrementally.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use enfilade_net::Backoff;
 use enfilade_placement::RequestId;
 use parking_lot::Mutex;
 
 use crate::api::document::{DocumentEdit, DocumentPage, DocumentQuery, Documents};
+use crate::api::error::MetadataError;
 use crate::api::root::{RootCommand, RootRefusal};
 use crate::api::snapshots::Snapshots;
 use crate::api::{MetadataClient, Result};
 use crate::env::Env;
+
+/// The conflicts after which an update gives up, and the pauses between its attempts.
+const ATTEMPTS_MAX: usize = 200;
+const PAUSE_MIN: Duration = Duration::from_millis(2);
+const PAUSE_MAX: Duration = Duration::from_millis(64);
 
 /// Caches the documents. It has no worker: callers decide when to refresh it.
 pub struct DocumentCache {
@@ -90,6 +98,42 @@ impl DocumentCache {
             Ok(_) => self.refresh().await.map(Ok),
             Err(refusal) => Ok(Err(refusal)),
         }
+    }
+
+    /// Commits the edits that `decide` derives from the latest documents, and returns its result.
+    /// If another change comes first, it decides again. Edits that expect a revision conflict only
+    /// with changes to those documents; without any, every change conflicts.
+    ///
+    /// # Errors
+    /// Those of `decide` and of [`Self::edit`]; [`RootRefusal::StaleDocument`] if it never wins.
+    pub async fn update<T, E, F>(
+        &self,
+        env: &Env,
+        mut decide: impl FnMut(Arc<Documents>) -> F,
+    ) -> std::result::Result<T, E>
+    where
+        F: Future<Output = std::result::Result<(Vec<DocumentEdit>, T), E>>,
+        E: From<MetadataError> + From<RootRefusal>,
+    {
+        let mut backoff = Backoff::new(PAUSE_MIN, PAUSE_MAX);
+        for _ in 0..ATTEMPTS_MAX {
+            let documents = self.refresh().await?;
+            let revision = documents.revision();
+            let (edits, result) = decide(documents).await?;
+            if edits.is_empty() {
+                return Ok(result);
+            }
+            let is_guarded = edits.iter().any(|edit| edit.expected.is_some());
+            let expected = (!is_guarded).then_some(revision);
+            match self.edit(env, edits, expected).await? {
+                Ok(_) => return Ok(result),
+                Err(RootRefusal::StaleDocument) => {}
+                Err(refusal) => return Err(refusal.into()),
+            }
+            let pause = backoff.failed_with_jitter(env.random.next_u64());
+            env.clock.sleep(pause).await;
+        }
+        Err(RootRefusal::StaleDocument.into())
     }
 
     async fn page(&self, query: DocumentQuery) -> Result<DocumentPage> {

@@ -2,10 +2,13 @@
 //! each version, so the drives replay independently, and an interrupted replay is repeated.
 
 use std::collections::BTreeMap;
+use std::future::ready;
+use std::sync::Arc;
 
 use anyhow::{Context as _, Result};
+use enfilade_meta::api::document::Documents;
 use enfilade_meta::api::journal::{JournalOp, Location};
-use enfilade_meta::api::root::{RootCommand, RootRefusal};
+use enfilade_meta::api::root::RootCommand;
 use enfilade_meta::backup::journal::{Frame, Frames, Journal};
 use enfilade_meta::client::documents::DocumentCache;
 use enfilade_placement::{PartitionId, RequestId, Volume};
@@ -60,19 +63,11 @@ impl DriveJournal {
     /// Stores the documents of the targets. Other drives do so at the same time.
     async fn add_documents(&self, targets: &Targets) -> Result<()> {
         let cache = DocumentCache::of_kinds(self.worker.metadata.clone(), KINDS_AND_ORIGINS);
-        loop {
-            let documents = cache.refresh().await?;
+        let decide = |documents: Arc<Documents>| {
             let edits = targets.edits(&documents, self.worker.view().incarnation);
-            if edits.is_empty() {
-                return Ok(());
-            }
-            let expected = Some(documents.revision());
-            match cache.edit(&self.worker.env, edits, expected).await? {
-                Ok(_) => return Ok(()),
-                Err(RootRefusal::StaleDocument) => {}
-                Err(refusal) => return Err(refusal.into()),
-            }
-        }
+            ready(Ok((edits, ())))
+        };
+        cache.update(&self.worker.env, decide).await
     }
 
     async fn adopt(&self, volumes: Vec<Volume>) -> Result<()> {

@@ -6,9 +6,7 @@ use utoipa::ToSchema;
 /// The progress of recovery after a metadata restore.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 pub struct Recovery {
-    /// `none`; `recovering`: the cluster is read-only and erases nothing; `kept`: it accepts writes
-    /// and retains unreferenced data.
-    pub state: String,
+    pub state: RecoveryState,
     /// The start time of the backup, in seconds of Unix time; 0 if unknown.
     pub backup_time: u64,
     /// The number of drives, excluding replaced ones.
@@ -185,4 +183,15 @@ pub struct GoneBlob {
     pub gone: usize,
     /// The number of members that are vacant or did not respond, and may hold fragments.
     pub silent: usize,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum RecoveryState {
+    #[default]
+    None,
+    /// The cluster is read-only, and erases nothing.
+    Recovering,
+    /// It accepts writes, and retains unreferenced data.
+    Kept,
 }

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use enfilade_meta::api::document::TypedDocument;
 use enfilade_meta::api::document::{DocumentEdit, DocumentKey};
 use enfilade_meta::api::root::{Bucket, RootCommand};
 use s3s::S3Result;
 
 use super::{Backend, errors};
 use crate::front::request::RequestContext;
-use crate::store::config::BucketConfig;
 use crate::store::remotes::RemoteKind;
 
 impl Backend {
@@ -17,7 +17,7 @@ impl Backend {
     ///
     /// # Errors
     /// Also 503 when the metadata service is unavailable.
-    pub(crate) async fn latest_config<T: BucketConfig>(
+    pub(crate) async fn latest_config<T: TypedDocument>(
         &self,
         bucket: &Bucket,
     ) -> S3Result<Option<Arc<T>>> {

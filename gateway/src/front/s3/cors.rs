@@ -2,6 +2,7 @@
 
 pub(super) mod rules;
 
+use enfilade_meta::api::document::TypedDocument;
 use http::header::{
     ACCESS_CONTROL_ALLOW_CREDENTIALS, ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS,
     ACCESS_CONTROL_ALLOW_ORIGIN, ACCESS_CONTROL_EXPOSE_HEADERS, ACCESS_CONTROL_MAX_AGE,
@@ -17,7 +18,6 @@ use s3s::{HttpResponse, S3Response, S3Result};
 use self::rules::{Rule, Rules};
 use crate::front::request::RequestContext;
 use crate::front::s3::{Backend, errors};
-use crate::store::config::BucketConfig;
 
 const VARIES_BY: &str = "Origin, Access-Control-Request-Headers, Access-Control-Request-Method";
 

@@ -6,6 +6,7 @@ mod write;
 
 use std::time::{Duration, UNIX_EPOCH};
 
+use enfilade_meta::api::document::TypedDocument;
 use enfilade_meta::api::root::Bucket;
 use http::{HeaderMap, StatusCode};
 use s3s::dto::{
@@ -17,7 +18,6 @@ use s3s::{S3ErrorCode, S3Response, S3Result};
 
 use crate::front::request::{RequestContext, uri};
 use crate::front::s3::{Backend, Document, errors};
-use crate::store::config::BucketConfig;
 use crate::store::rules::lifecycle::rule::DAY_MS;
 use crate::store::rules::lifecycle::{
     Destination, Lifecycle, MINIMUM_SIZE, MINIMUM_SIZES, ROOT, parse,

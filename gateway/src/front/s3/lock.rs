@@ -3,6 +3,7 @@
 //! The handlers validate and authorize. The partition's state machine enforces the lock, atomically
 //! with the delete or change that it may forbid.
 
+use enfilade_meta::api::document::TypedDocument;
 use enfilade_meta::api::extension::Amendment;
 use enfilade_meta::api::key::ObjectKey;
 use enfilade_meta::api::record::{Lock, ObjectRecord};
@@ -20,7 +21,6 @@ use crate::front::request::RequestContext;
 use crate::front::s3::amendment::{amend, described_by, unless_denied};
 use crate::front::s3::backend::version_of;
 use crate::front::s3::{Backend, Document, errors};
-use crate::store::config::BucketConfig;
 use crate::store::rules::lock::{
     COMPLIANCE, Configuration, GOVERNANCE, LEGAL_HOLD, MODE, RETAIN_UNTIL, Retention,
     hold_document, hold_name, keyword, mode_name, retention_document, retention_of_headers,

@@ -1,6 +1,7 @@
 //! The handlers of a bucket's notification configuration. See [`crate::tasks::notification`].
 
 use enfilade_meta::api::document::DocumentKey;
+use enfilade_meta::api::document::TypedDocument;
 use s3s::dto::{
     GetBucketNotificationConfigurationInput, GetBucketNotificationConfigurationOutput,
     PutBucketNotificationConfigurationInput, PutBucketNotificationConfigurationOutput,
@@ -9,7 +10,6 @@ use s3s::{S3Response, S3Result};
 
 use crate::front::request::RequestContext;
 use crate::front::s3::{Backend, Document};
-use crate::store::config::BucketConfig;
 use crate::store::remotes::RemoteKind;
 use crate::store::rules::notification::Subscriptions;
 

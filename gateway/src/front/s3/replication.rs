@@ -1,6 +1,7 @@
 //! The handlers of a bucket's replication configuration. See [`crate::tasks::replication`].
 
 use enfilade_meta::api::document::DocumentKey;
+use enfilade_meta::api::document::TypedDocument;
 use http::StatusCode;
 use s3s::dto::{
     DeleteBucketReplicationInput, DeleteBucketReplicationOutput, GetBucketReplicationInput,
@@ -11,7 +12,6 @@ use s3s::{S3Response, S3Result};
 use crate::front::request::RequestContext;
 use crate::front::s3::{Backend, Document, errors};
 use crate::jobs::{self, JobSpec};
-use crate::store::config::BucketConfig;
 use crate::store::remotes::RemoteKind;
 use crate::store::rules::replication::Rules;
 

@@ -1,5 +1,6 @@
 //! Tags of buckets and objects.
 
+use enfilade_meta::api::document::TypedDocument;
 use enfilade_meta::api::extension::Amendment;
 use enfilade_meta::api::record::ObjectRecord;
 use enfilade_meta::api::root::Bucket;
@@ -17,7 +18,6 @@ use crate::front::request::RequestContext;
 use crate::front::s3::amendment::{amend, described_by, unless_denied};
 use crate::front::s3::backend::response_version_id;
 use crate::front::s3::{Backend, errors};
-use crate::store::config::BucketConfig;
 use crate::store::text::tags::{
     OBJECT_TAGS_MAX, Tags, add_element, insert, to_document, to_header,
 };
@@ -28,7 +28,7 @@ const BUCKET_TAGS_MAX: usize = 50;
 
 pub(super) struct BucketTags(pub(super) Tags);
 
-impl BucketConfig for BucketTags {
+impl TypedDocument for BucketTags {
     const KIND: &'static str = "tagging";
 
     fn parse(body: &[u8]) -> Result<Self, String> {

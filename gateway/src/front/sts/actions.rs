@@ -118,10 +118,18 @@ impl StsRequest<'_> {
         let keys = match &provider.jwks {
             Some(json) => serde_json::from_str(json).ok().as_ref().and_then(key_set),
             None => {
+                let proxy = oidc_proxy(&self.backend.view.documents(), &provider.name);
+                let proxy = proxy.map_err(|error| {
+                    tracing::error!(%error, "cannot reach an identity provider");
+                    StsError::new(
+                        "IDPCommunicationError",
+                        "Cannot read the provider's settings",
+                    )
+                })?;
                 let issuer = Issuer {
                     url: provider.issuer.clone(),
                     jwks_url: provider.jwks_url.clone(),
-                    proxy: oidc_proxy(&self.backend.view.documents(), &provider.name),
+                    proxy,
                 };
                 let key_id = token.key_id.as_deref();
                 issuers.keys(&self.backend.env, issuer, key_id).await

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use enfilade_meta::api::MetadataClient;
 use enfilade_meta::api::document::Documents;
+use enfilade_meta::api::qos::QOS;
 use enfilade_meta::api::qos::{Allotments, BuiltIn, DemandReport, Milli, QosPolicy};
 use enfilade_meta::env::{Clock, Env};
 use enfilade_placement::GatewayId;
@@ -15,7 +16,7 @@ use super::metrics::USER_PREFIX;
 use super::tenant::Tenant;
 use super::{Shared, Tenants};
 use crate::path::view::View;
-use crate::store::subject::{QOS, Subject};
+use crate::store::subject::Subject;
 
 /// The interval of reports while a tenant is active, and while none is.
 const INTERVAL: Duration = Duration::from_millis(250);
@@ -118,8 +119,19 @@ impl Exchange {
         mut tenant: impl FnMut(String, QosPolicy) -> Arc<Tenant>,
     ) -> (Tenants, bool) {
         let (mut tenants, mut is_complete, mut has_shares) = (Tenants::default(), true, false);
-        for (subject, document) in Subject::all(documents, QOS) {
-            let policy = QosPolicy::of(document);
+        // Refusing a tenant's requests would be worse than exceeding its limit.
+        let read = |key| {
+            let log = |error| tracing::error!(%error, "a QoS policy is not enforced");
+            documents
+                .read_at::<QosPolicy>(key)
+                .map_err(log)
+                .ok()
+                .flatten()
+        };
+        for (subject, _) in Subject::all(documents, QOS) {
+            let Some(policy) = read(subject.key(QOS)) else {
+                continue;
+            };
             has_shares |= policy.share.is_some();
             match subject {
                 Subject::User(name) => {
@@ -135,7 +147,7 @@ impl Exchange {
                 },
             }
         }
-        let jobs = documents.get(&BuiltIn::Jobs.key()).map(QosPolicy::of);
+        let jobs = read(BuiltIn::Jobs.key());
         tenants.jobs = jobs.map(|policy| tenant(BuiltIn::Jobs.name().to_owned(), policy));
         tenants.others = has_shares.then(|| tenant(OTHERS.to_owned(), QosPolicy::default()));
         (tenants, is_complete)

@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use enfilade_meta::api::document::DocumentEdit;
 use enfilade_meta::api::memory::MemoryMetadata;
+use enfilade_meta::api::qos::QOS;
 use enfilade_meta::api::qos::QosPolicy;
 use enfilade_meta::api::root::{BootstrapParams, RootCommand};
 use enfilade_meta::testing::{FaultyMetadata, TestClock};
@@ -17,7 +18,7 @@ use tokio::time::{Instant, sleep};
 use super::pass::WAIT_MAX;
 use super::*;
 use crate::path::settings::ViewSettings;
-use crate::store::subject::{QOS, Subject};
+use crate::store::subject::Subject;
 
 const MIB: u64 = 1 << 20;
 const CHUNK: u64 = 64 << 10;

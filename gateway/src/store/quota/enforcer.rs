@@ -61,18 +61,17 @@ impl Enforcer {
     ) -> StoreResult<Vec<Limit>> {
         let mut limits = Vec::new();
         for subject in self.subjects(identities, documents, bucket) {
-            let Some(document) = documents.get(&subject.key(QUOTA)) else {
+            let key = subject.key(QUOTA);
+            let revision = documents.revision_of(&key);
+            let Some(quota) = documents.read_at::<Quota>(key)? else {
                 continue;
             };
-            let quota = Quota::parse(document).map_err(|cause| {
-                let cause = format!("bucket {}, {subject:?}: {cause}", bucket.name);
-                StoreError::internal("failed to parse a stored quota", cause)
-            })?;
+
             limits.push(Limit {
                 meter: self.meter(documents, &subject),
                 subject,
                 quota,
-                revision: document.revision,
+                revision,
             });
         }
         Ok(limits)

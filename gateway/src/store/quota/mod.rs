@@ -15,7 +15,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Add, Sub};
 
 use enfilade_meta::api::document::Document;
+use enfilade_meta::api::document::from_json;
 use enfilade_meta::api::query::Usage;
+use enfilade_meta::typed_document;
 use enfilade_placement::BucketId;
 use serde::{Deserialize, Serialize};
 
@@ -34,15 +36,9 @@ pub struct Quota {
     pub objects: Option<u64>,
 }
 
-impl Quota {
-    /// Parses a quota document.
-    ///
-    /// # Errors
-    /// When the document is corrupt.
-    pub fn parse(document: &Document) -> serde_json::Result<Self> {
-        serde_json::from_slice(&document.body)
-    }
+typed_document!(Quota, crate::store::subject::QUOTA, from_json);
 
+impl Quota {
     /// The first limit that `growth` would raise `used` above. A resource that does not grow never
     /// exceeds its limit, even if it is already above it.
     fn exceeded(self, used: Amount, growth: Amount) -> Option<Excess> {

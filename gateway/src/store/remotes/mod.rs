@@ -17,9 +17,12 @@ use std::fmt;
 use std::time::Duration;
 
 use enfilade_crypto::Keyring;
+use enfilade_meta::api::document::Unreadable;
+use enfilade_meta::api::document::from_json;
 use enfilade_meta::api::document::{DocumentKey, Documents};
 use enfilade_meta::api::residency::RemoteId;
 use enfilade_meta::api::work::{RemoteUsage, WorkStatus};
+use enfilade_meta::typed_document;
 use enfilade_remote::s3::S3Client;
 use enfilade_remote::{Credentials, Endpoint, Location, Meter, Options, RemoteError, TierStore};
 use serde::{Deserialize, Serialize};
@@ -125,6 +128,8 @@ pub struct Remote {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     sealed_url: Option<String>,
 }
+
+typed_document!(Remote, DOCUMENT, from_json);
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
@@ -277,18 +282,21 @@ impl Remote {
     }
 }
 
-/// All remotes, by name.
+/// All readable remotes, by name. One that is missing here was removed only if [`check_all`] passes.
 pub fn all(documents: &Documents) -> Vec<Remote> {
-    let stored = documents.of_kind(DOCUMENT);
-    stored
-        .filter_map(|(_, document)| serde_json::from_slice(&document.body).ok())
-        .collect()
+    let stored = documents.list();
+    stored.filter_map(|(_, read)| read.ok()).collect()
+}
+
+/// Checks that every remote is readable.
+pub fn check_all(documents: &Documents) -> Result<(), Unreadable> {
+    let mut stored = documents.list::<Remote>();
+    stored.try_for_each(|(_, read)| read.map(drop))
 }
 
 /// Looks up a remote by its exact name.
-pub fn by_name(documents: &Documents, name: &str) -> Option<Remote> {
-    let document = documents.get(&DocumentKey::cluster(DOCUMENT, name))?;
-    serde_json::from_slice(&document.body).ok()
+pub fn by_name(documents: &Documents, name: &str) -> Result<Option<Remote>, Unreadable> {
+    documents.read(name)
 }
 
 /// Looks up a remote by its id.

@@ -15,6 +15,7 @@ use enfilade_meta::api::root::Bucket;
 use enfilade_meta::api::work::{Message, Queue};
 use enfilade_placement::Stamp;
 
+use crate::store::remotes;
 use crate::store::rules::replication::{Rule, Rules};
 use crate::store::text::tags::Tags;
 use crate::store::{Store, StoreResult};
@@ -200,10 +201,15 @@ pub(crate) fn messages(
     };
     let names = rules.remotes().into_iter();
     let names = names.filter(|name| rules.find(name, key, tags).is_some_and(applies));
-    let found = names.filter_map(|name| store.remotes.named(name));
-    Ok(found
-        .map(|remote| intent.message(remote.id, removal))
-        .collect())
+    let mut messages = Vec::new();
+    for name in names {
+        match store.remotes.named(name) {
+            Some(remote) => messages.push(intent.message(remote.id, removal)),
+            // It was removed, unless it is unreadable.
+            None => drop(remotes::by_name(&store.view.documents(), name)?),
+        }
+    }
+    Ok(messages)
 }
 
 #[cfg(test)]

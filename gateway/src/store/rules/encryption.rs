@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use enfilade_meta::api::document::TypedDocument;
 use enfilade_meta::api::extension::KeySource;
 use http::{HeaderMap, HeaderValue};
 
-use crate::store::config::BucketConfig;
 use crate::store::kms::DEFAULT_KEY;
 use crate::store::text::xml::{Element, document, leaf, parent};
 use crate::store::text::{Code, Invalid, Parsed};
@@ -122,7 +122,7 @@ impl DefaultEncryption {
     }
 }
 
-impl BucketConfig for DefaultEncryption {
+impl TypedDocument for DefaultEncryption {
     const KIND: &'static str = "encryption";
 
     fn parse(body: &[u8]) -> Result<Self, String> {

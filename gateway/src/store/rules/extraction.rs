@@ -1,10 +1,13 @@
 //! The extraction setting of a bucket.
 
 use enfilade_formats::EXTRACTOR_VERSION;
+use enfilade_meta::api::document::Unreadable;
+use enfilade_meta::api::document::from_json;
 use enfilade_meta::api::document::{DocumentEdit, DocumentKey, Documents};
 use enfilade_meta::api::extension::{Extensions, KeySource};
 use enfilade_meta::api::extracted::Extracted;
 use enfilade_meta::api::record::{ObjectRecord, VersionKind};
+use enfilade_meta::typed_document;
 use enfilade_placement::BucketId;
 use serde::{Deserialize, Serialize};
 
@@ -23,6 +26,8 @@ pub struct Setting {
     pub(crate) round: u32,
 }
 
+typed_document!(Setting, KIND, from_json);
+
 /// The step that makes a version agree with a [`Setting`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Step {
@@ -33,10 +38,8 @@ pub(crate) enum Step {
 
 impl Setting {
     /// The setting of a bucket.
-    pub fn of(documents: &Documents, bucket: BucketId) -> Self {
-        let document = documents.get(&DocumentKey::bucket(bucket, KIND));
-        let setting = document.and_then(|document| serde_json::from_slice(&document.body).ok());
-        setting.unwrap_or_default()
+    pub fn of(documents: &Documents, bucket: BucketId) -> Result<Self, Unreadable> {
+        Ok(documents.read_of(bucket)?.unwrap_or_default())
     }
 
     /// Whether a version with these extensions may have fields.

@@ -1,7 +1,9 @@
 //! The age at which inline objects move into volumes.
 
+use enfilade_meta::api::document::from_text;
 use enfilade_meta::api::document::{DocumentEdit, DocumentKey, Documents};
 use enfilade_meta::api::root::RootView;
+use enfilade_meta::typed_document;
 
 /// The age in days at which inline objects move, unless an operator has set another.
 pub const COLD_DAYS_DEFAULT: u32 = 30;
@@ -12,12 +14,19 @@ pub const COLD_DAYS_MAX: u32 = 36_500;
 /// The kind of the cluster document that holds the age: decimal days, or `off`.
 pub(crate) const KIND: &str = "inline-days";
 
-/// The age in [days](super::day) at which inline objects move; `None` if the schedule is off.
+/// `None` for `off`.
+pub(crate) struct ColdDays(Option<u32>);
+
+typed_document!(ColdDays, KIND, |body: &[u8]| match body {
+    b"off" => Ok(ColdDays(None)),
+    _ => from_text(body).map(|days| ColdDays(Some(days))),
+});
+
+/// The age in [days](super::day) at which inline objects move; `None` if the schedule is off or
+/// unreadable.
 pub fn cold_days(documents: &Documents) -> Option<u32> {
-    match documents.get(&DocumentKey::cluster(KIND, "")) {
-        Some(document) => std::str::from_utf8(&document.body).ok()?.parse().ok(),
-        None => Some(COLD_DAYS_DEFAULT),
-    }
+    let stored = documents.read("").ok()?;
+    stored.map_or(Some(COLD_DAYS_DEFAULT), |ColdDays(days)| days)
 }
 
 /// The edit that sets [`cold_days`]; `None` if `days` exceeds [`COLD_DAYS_MAX`].

@@ -2,10 +2,10 @@
 
 use bytes::Bytes;
 use enfilade_meta::api::document::OBJECT_LOCK;
+use enfilade_meta::api::document::TypedDocument;
 use enfilade_meta::api::record::Lock;
 use http::{HeaderMap, HeaderValue};
 
-use crate::store::config::BucketConfig;
 use crate::store::text::xml::{Element, document, leaf, parent};
 use crate::store::text::{Code, Invalid, Parsed, iso8601};
 
@@ -39,7 +39,7 @@ enum Period {
     Years(u16),
 }
 
-impl BucketConfig for Configuration {
+impl TypedDocument for Configuration {
     const KIND: &'static str = OBJECT_LOCK;
 
     fn parse(body: &[u8]) -> Result<Self, String> {

@@ -1,6 +1,7 @@
 //! The notification configuration of a bucket. The stored document is the XML that was sent.
 
-use crate::store::config::BucketConfig;
+use enfilade_meta::api::document::TypedDocument;
+
 use crate::store::text::xml::Element;
 use crate::store::text::{Code, Parsed};
 
@@ -55,7 +56,7 @@ pub(crate) struct Subscription {
 #[derive(Debug)]
 pub(crate) struct Subscriptions(Vec<Subscription>);
 
-impl BucketConfig for Subscriptions {
+impl TypedDocument for Subscriptions {
     const KIND: &'static str = "notification";
 
     fn parse(body: &[u8]) -> Result<Self, String> {

@@ -1,5 +1,6 @@
 //! The prefixes by which the rules of a bucket select keys.
 
+use enfilade_meta::api::document::TypedDocument;
 use enfilade_meta::api::document::{DocumentKey, Documents};
 use enfilade_placement::BucketId;
 
@@ -7,7 +8,6 @@ use super::lifecycle::Lifecycle;
 use super::notification::Subscriptions;
 use super::replication::Rules;
 use super::tiering::Policy;
-use crate::store::config::BucketConfig;
 
 /// A kind of rule that selects keys.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -24,25 +24,21 @@ pub enum RuleKind {
     Tiering,
 }
 
-fn stored<T: BucketConfig>(documents: &Documents, bucket: BucketId) -> Option<T> {
-    T::parse(&documents.get(&DocumentKey::bucket(bucket, T::KIND))?.body).ok()
-}
-
 /// The prefixes and suffixes of a bucket's rules. Unreadable documents are left out.
 pub fn rule_prefixes(documents: &Documents, bucket: BucketId) -> Vec<(RuleKind, String)> {
     let mut all = Vec::new();
     let mut add = |kind, prefix: &str| all.push((kind, prefix.to_owned()));
-    if let Some(lifecycle) = stored::<Lifecycle>(documents, bucket) {
+    if let Ok(Some(lifecycle)) = documents.read_of::<Lifecycle>(bucket) {
         for rule in &lifecycle.rules {
             add(RuleKind::Lifecycle, rule.filter.prefix());
         }
     }
-    if let Some(subscriptions) = stored::<Subscriptions>(documents, bucket) {
+    if let Ok(Some(subscriptions)) = documents.read_of::<Subscriptions>(bucket) {
         for filter in subscriptions.filters() {
             add(RuleKind::Notification, filter);
         }
     }
-    if let Ok(Some(rules)) = Rules::stored(documents, bucket) {
+    if let Ok(Some(rules)) = documents.read_of::<Rules>(bucket) {
         for rule in &rules.0 {
             add(RuleKind::Replication, &rule.prefix);
         }

@@ -1,9 +1,9 @@
 //! The replication configuration of a bucket. The stored document is the XML that was sent.
 
+use enfilade_meta::api::document::TypedDocument;
 use enfilade_meta::api::document::{DocumentEdit, DocumentKey, Documents};
 use enfilade_placement::BucketId;
 
-use crate::store::config::BucketConfig;
 use crate::store::text::tags::{self, OBJECT_TAGS_MAX, Tags};
 use crate::store::text::xml::{Element, document, leaf, parent};
 use crate::store::text::{Code, Parsed};
@@ -66,7 +66,7 @@ impl Rule {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Rules(pub Vec<Rule>);
 
-impl BucketConfig for Rules {
+impl TypedDocument for Rules {
     const KIND: &'static str = "replication";
 
     fn parse(body: &[u8]) -> Result<Self, String> {
@@ -75,15 +75,6 @@ impl BucketConfig for Rules {
 }
 
 impl Rules {
-    /// The stored configuration of a bucket, if it has one.
-    ///
-    /// # Errors
-    /// When the document does not parse.
-    pub fn stored(documents: &Documents, bucket: BucketId) -> Result<Option<Self>, String> {
-        let stored = documents.get(&DocumentKey::bucket(bucket, Self::KIND));
-        stored.map(|found| Self::parse(&found.body)).transpose()
-    }
-
     /// The edit that replaces a bucket's configuration with these rules, or deletes it if there
     /// are none. Only the destination, the prefix and the handling of deletes are written.
     ///

@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use enfilade_meta::api::document::TypedDocument;
+use enfilade_meta::api::document::Unreadable;
 use enfilade_meta::api::document::{DocumentEdit, DocumentKey, Documents};
 use enfilade_meta::api::key::KEY_LEN_MAX;
 use enfilade_meta::api::record::{ObjectRecord, VersionKind};
@@ -11,7 +13,6 @@ use enfilade_meta::api::root::Bucket;
 use enfilade_placement::BucketId;
 use serde::{Deserialize, Serialize};
 
-use crate::store::config::BucketConfig;
 use crate::store::nas::{self, DataTiers};
 use crate::store::{Store, StoreResult};
 
@@ -115,9 +116,8 @@ impl Policy {
     ///
     /// # Errors
     /// When the stored document does not parse.
-    pub fn load(documents: &Documents, bucket: BucketId) -> Result<Self, String> {
-        let document = documents.get(&DocumentKey::bucket(bucket, KIND));
-        document.map_or_else(|| Ok(Self::default()), |found| Self::parse(&found.body))
+    pub fn load(documents: &Documents, bucket: BucketId) -> Result<Self, Unreadable> {
+        Ok(documents.read_of(bucket)?.unwrap_or_default())
     }
 
     /// The edit that stores this policy. An empty policy deletes the document.
@@ -192,7 +192,7 @@ impl Policy {
     }
 }
 
-impl BucketConfig for Policy {
+impl TypedDocument for Policy {
     const KIND: &'static str = KIND;
 
     fn parse(body: &[u8]) -> Result<Self, String> {

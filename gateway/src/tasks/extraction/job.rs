@@ -52,7 +52,7 @@ impl Handler for BucketScan {
             task.save(Bytes::from_static(b"waited")).await?;
         }
         store.view.refresh().await?;
-        let setting = Setting::of(&store.view.documents(), self.bucket);
+        let setting = Setting::of(&store.view.documents(), self.bucket)?;
         // Skips are counted by the visit, because a page that is repeated is selected again.
         let select = |_: &Bucket, version: &ScannedVersion| {
             let is_left =
@@ -122,7 +122,7 @@ impl Drainer {
         let documents = store.view.documents();
         let buckets = Vec::from_iter(documents.of_buckets(KIND).map(|(bucket, _)| bucket));
         for bucket in buckets {
-            if Setting::of(&documents, bucket).enabled {
+            if Setting::of(&documents, bucket).map_or(true, |it| it.enabled) {
                 let spec = JobSpec::Extract { bucket };
                 jobs::submit(&*store.metadata, &store.env, spec).await?;
             }

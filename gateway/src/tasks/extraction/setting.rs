@@ -33,7 +33,7 @@ impl Change {
         documents: &Documents,
         bucket: BucketId,
     ) -> Result<Option<Jobs>, JobError> {
-        let old = Setting::of(documents, bucket);
+        let old = Setting::of(documents, bucket)?;
         let new = Setting {
             enabled: self.enabled.unwrap_or(old.enabled),
             encrypted: self.encrypted.unwrap_or(old.encrypted),

@@ -49,11 +49,11 @@ pub(super) async fn settle(
         let record = &found.record;
         store.view.wait_fresh().await?;
         let current = || Setting::of(&store.view.documents(), bucket.id);
-        if !(current().enabled && current().permits(record.extensions())) {
+        if !(current()?.enabled && current()?.permits(record.extensions())) {
             // The gateway that queued the version may have seen a newer setting.
             store.view.refresh().await?;
         }
-        let setting = current();
+        let setting = current()?;
         let (fields, failure) = match (setting.step(record), &reading) {
             (None, _) => return Ok(()),
             (Some(Step::Remove), _) => (None, None),

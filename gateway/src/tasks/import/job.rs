@@ -313,7 +313,7 @@ impl Run<'_> {
         for entry in &key.versions {
             task.pace(0).await;
             let class = match &self.bucket {
-                Some(bucket) => class::of_bucket(task.store(), bucket).class,
+                Some(bucket) => class::of_bucket(task.store(), bucket)?.class,
                 None => StoredClass::standard(),
             };
             match self.source.record(task, entry, class, &mut losses).await {

@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use enfilade_crypto::DataKey;
 use enfilade_meta::api::document::OBJECT_LOCK;
+use enfilade_meta::api::document::TypedDocument;
 use enfilade_meta::api::extension::{Encryption, KeySource};
 use enfilade_meta::api::record::Lock;
 use enfilade_remote::RemoteError;
@@ -17,7 +18,6 @@ use http::HeaderMap;
 
 use crate::jobs::{JobError, TaskContext};
 use crate::store::Store;
-use crate::store::config::BucketConfig;
 use crate::store::kms::KmsError;
 use crate::store::rules::encryption::{DefaultEncryption, managed_source};
 use crate::store::rules::lock::{self, enabled_document};

@@ -182,7 +182,8 @@ async fn relocate(
     // A removed class has no open volumes, so the blob goes to the bucket's class instead.
     let own = catalog.storing(record.extensions().class_name());
     let own = own.filter(|class| !class.removed);
-    let other = own.is_none().then(|| class::of_bucket(store, bucket).class);
+    let other = own.is_none().then(|| class::of_bucket(store, bucket));
+    let other = other.transpose()?.map(|storage| storage.class);
     let to = own.or_else(|| catalog.storing(&other.as_ref()?.name));
     let route = Route {
         from: None,

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use enfilade_meta::api::class::BucketStorage;
+use enfilade_meta::api::document::Unreadable;
 use enfilade_meta::api::extension::StoredClass;
 use enfilade_meta::api::key::ObjectKey;
 use enfilade_meta::api::record::{ObjectRecord, VersionKind};
@@ -60,7 +61,7 @@ impl Handler for Conversion {
         store.view.refresh().await?;
         let mut buckets = Vec::from_iter(store.view.root().buckets.values().cloned());
         buckets.retain(|bucket| {
-            let follows = || bucket_class(task, bucket.id) == self.class;
+            let follows = || self.may_be_class_of(task, bucket.id);
             self.bucket.map_or_else(follows, |id| id == bucket.id) && task.covers(bucket)
         });
         if buckets.is_empty() {
@@ -91,7 +92,12 @@ impl Handler for Conversion {
 
 impl Conversion {
     fn is_current(&self, task: &TaskContext) -> bool {
-        (self.bucket).is_none_or(|bucket| bucket_class(task, bucket) == self.class)
+        (self.bucket).is_none_or(|bucket| self.may_be_class_of(task, bucket))
+    }
+
+    /// True for unreadable settings, on which the conversion of a version then fails.
+    fn may_be_class_of(&self, task: &TaskContext, bucket: BucketId) -> bool {
+        bucket_class(task, bucket).map_or(true, |class| class == self.class)
     }
 
     /// The blobs count too, because a conversion that was superseded may have moved some of them.
@@ -146,12 +152,12 @@ impl LateWrites {
 }
 
 /// The class of the versions that follow their bucket.
-fn bucket_class(task: &TaskContext, bucket: BucketId) -> StoredClass {
-    let settings = BucketStorage::of(&task.store().view.documents(), bucket);
-    StoredClass {
+fn bucket_class(task: &TaskContext, bucket: BucketId) -> Result<StoredClass, Unreadable> {
+    let settings = BucketStorage::of(&task.store().view.documents(), bucket)?;
+    Ok(StoredClass {
         name: settings.class_name().to_owned(),
         chosen: false,
-    }
+    })
 }
 
 /// Moves a version to the class of its bucket, and counts it. Another job may move the version
@@ -172,10 +178,10 @@ async fn convert(
             });
             return Ok(());
         }
-        let class = bucket_class(task, bucket.id);
+        let class = bucket_class(task, bucket.id)?;
         let is_labelled = class_of(&record) == class;
         let moved = move_to_class(task, bucket, key, record, &class, None).await?;
-        if (moved || is_labelled) && bucket_class(task, bucket.id) == class {
+        if (moved || is_labelled) && bucket_class(task, bucket.id)? == class {
             task.progress(|progress| {
                 progress.objects += u64::from(moved);
                 progress.bytes += u64::from(moved) * len;

@@ -13,6 +13,7 @@ mod tags;
 mod upload;
 
 use enfilade_meta::api::document::Documents;
+use enfilade_meta::api::document::TypedDocument;
 use enfilade_meta::api::record::{ObjectRecord, VersionKind};
 use enfilade_meta::api::residency::{RemoteId, ReplicationState};
 use enfilade_meta::api::work::Queue;
@@ -20,7 +21,6 @@ use enfilade_placement::BucketId;
 
 pub use self::sharing::overlaps;
 use crate::jobs::{DynHandler, JobSpec};
-use crate::store::config::BucketConfig;
 use crate::store::remotes::{self, Remote};
 pub use crate::store::rules::replication::{Rule, Rules};
 
@@ -51,9 +51,10 @@ fn sources(documents: &Documents, remote: RemoteId) -> Vec<BucketId> {
         return Vec::new();
     };
     let names = |rules: Rules| rules.remotes().contains(&remote.name.as_str());
-    let configured = documents.of_buckets(Rules::KIND);
-    let matching = configured.filter(|(_, stored)| Rules::parse(&stored.body).is_ok_and(names));
-    matching.map(|(bucket, _)| bucket).collect()
+    // An unreadable configuration may name it.
+    let configured = documents.list_of_buckets::<Rules>();
+    let matching = configured.filter_map(|(id, read)| read.map_or(true, names).then_some(id));
+    matching.collect()
 }
 
 /// Describes a replication configuration that names a remote, if there is one.

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use enfilade_meta::api::command::Refusal;
+use enfilade_meta::api::document::TypedDocument;
 use enfilade_meta::api::document::{DocumentKey, Documents};
 use enfilade_meta::api::record::VersionKind;
 use enfilade_meta::api::residency::RemoteId;
@@ -15,7 +16,6 @@ use super::delivery::Delivery;
 use super::destination::Destination;
 use super::sources;
 use crate::jobs::{self, Handler, JobError, JobSpec, TaskContext};
-use crate::store::config::BucketConfig;
 use crate::store::replication::Intent;
 use crate::store::rules::replication::Rules;
 use crate::store::text::tags::Tags;
@@ -86,6 +86,7 @@ impl Drainer {
         }
         let found = (store.view.bucket(entry.bucket), store.remotes.get(self.0));
         let (Some(bucket), Some(remote)) = found else {
+            remotes::check_all(&store.view.documents())?;
             task.skip("the bucket or the remote was deleted");
             return Ok(());
         };

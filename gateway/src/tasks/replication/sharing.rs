@@ -68,7 +68,7 @@ pub fn overlaps(root: &RootView, documents: &Documents, only: Option<&str>) -> V
     // The buckets by server and by the path below which they write.
     let mut writers = BTreeMap::<_, BTreeSet<&str>>::new();
     for bucket in root.buckets.values() {
-        let rules = Rules::stored(documents, bucket.id).ok().flatten();
+        let rules = documents.read_of::<Rules>(bucket.id).ok().flatten();
         for rule in rules
             .iter()
             .flat_map(|all| &all.0)

@@ -32,7 +32,7 @@ pub(super) async fn write(key: &Key<'_>, found: FetchedObject) -> Step {
     )
     .await?;
     await_online(key.task, old).await?;
-    let storage = class::of_rewrite(store, key.bucket, old.extensions());
+    let storage = class::of_rewrite(store, key.bucket, old.extensions())?;
     let mut extensions = Extensions::default();
     extensions.set_class(storage.class);
     let acl = old.extensions().acl().cloned().map(Extension::Acl);

@@ -27,7 +27,7 @@ pub mod rules;
 mod sweep;
 #[cfg(test)]
 mod tests;
-mod undone;
+pub(crate) mod undone;
 mod upload;
 
 use enfilade_meta::api::error::MetadataError;

@@ -42,7 +42,7 @@ pub(super) async fn recall(
 ) -> Result<bool, JobError> {
     let store = version.task.store();
     let extensions = found.record.extensions();
-    let storage = class::of_rewrite(store, version.bucket, extensions);
+    let storage = class::of_rewrite(store, version.bucket, extensions)?;
     if storage.class.name != extensions.class_name() {
         // The class is recorded first, so that local data is never in another one.
         let change = Amendment::Extension(Extension::Class(storage.class));

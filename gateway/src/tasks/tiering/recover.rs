@@ -174,7 +174,7 @@ impl Recovery<'_> {
         manifest: &Manifest,
     ) -> Result<bool, JobError> {
         let store = self.task.store();
-        let until_ms = undone::until_ms(store, &manifest.name);
+        let until_ms = undone::until_ms(store, &manifest.name)?;
         if until_ms.is_none_or(|until_ms| manifest.modified_ms <= until_ms) {
             return Ok(false);
         }

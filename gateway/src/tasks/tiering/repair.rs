@@ -264,7 +264,7 @@ async fn download(
     let Version { task, at, .. } = version;
     let store = task.store();
     let len = old.blob.len;
-    let wanted = class::of_rewrite(store, version.bucket, record.extensions()).kind;
+    let wanted = class::of_rewrite(store, version.bucket, record.extensions())?.kind;
     let default = store.view.catalog().map(|all| all.default_class().kind());
     let unknown = || StoreError::Unavailable("the storage classes are not known yet".to_owned());
     let route = Route {

@@ -181,7 +181,7 @@ impl Pass<'_> {
                 let reason = "kept an inherited copy whose key was overwritten";
                 return Ok(Verdict::Skipped(reason));
             }
-            if let Some(until_ms) = undone::until_ms(store, &copy.name) {
+            if let Some(until_ms) = undone::until_ms(store, &copy.name)? {
                 let manifest = self.manifest(copy).await?;
                 if manifest.modified_ms > until_ms {
                     return Ok(Verdict::Skipped(undone::UNDONE));

@@ -1,7 +1,10 @@
 //! The writes that a restore with `--until` has undone (PROTOCOLS 9). Their copies stay on the
 //! tiers, but no recovery brings them back.
 
+use enfilade_meta::api::document::Unreadable;
+use enfilade_meta::api::document::from_text;
 use enfilade_meta::api::document::{DocumentEdit, DocumentKey};
+use enfilade_meta::typed_document;
 use enfilade_placement::Incarnation;
 
 use crate::store::Store;
@@ -19,14 +22,25 @@ pub fn undone_after(incarnation: Incarnation, until_ms: u64) -> DocumentEdit {
     DocumentEdit::put(key, until_ms.to_string())
 }
 
+pub(crate) struct RestoredUntil(u64);
+
+typed_document!(RestoredUntil, KIND, |body| from_text(body)
+    .map(RestoredUntil));
+
 /// The earliest time to which the cluster was restored since it wrote this copy.
-pub(super) fn until_ms(store: &Store, copy: &str) -> Option<u64> {
-    let copy = CopyName::parse(copy).filter(|copy| copy.cluster == store.view.root().cluster)?;
-    let documents = store.view.documents();
-    let times = documents.of_kind(KIND).filter_map(|(name, document)| {
-        let is_later = name.parse::<u32>().ok()? > copy.incarnation.get();
-        let until_ms = str::from_utf8(&document.body).ok()?.parse().ok();
-        until_ms.filter(|_| is_later)
-    });
-    times.min()
+pub(super) fn until_ms(store: &Store, copy: &str) -> Result<Option<u64>, Unreadable> {
+    let copy = CopyName::parse(copy).filter(|copy| copy.cluster == store.view.root().cluster);
+    let Some(copy) = copy else {
+        return Ok(None);
+    };
+    let (documents, mut times) = (store.view.documents(), Vec::new());
+    for (name, read) in documents.list::<RestoredUntil>() {
+        if name
+            .parse()
+            .is_ok_and(|life: u32| life > copy.incarnation.get())
+        {
+            times.push(read?.0);
+        }
+    }
+    Ok(times.into_iter().min())
 }

@@ -78,7 +78,10 @@ impl Sites {
 
     fn is_settled(&self) -> bool {
         let documents = self.here.gateway.view().documents();
-        LiveImport::of(&documents, self.id()).unwrap().is_settled
+        LiveImport::of(&documents, self.id())
+            .unwrap()
+            .unwrap()
+            .is_settled
     }
 
     /// Writes to the source, and returns the version id.

@@ -63,7 +63,7 @@ impl Cluster {
     pub(crate) async fn set_storage(&self, bucket: &str, change: impl FnOnce(&mut BucketStorage)) {
         let view = self.gateway.view();
         let bucket = view.root().buckets[bucket].id;
-        let mut settings = BucketStorage::of(&view.documents(), bucket);
+        let mut settings = BucketStorage::of(&view.documents(), bucket).unwrap();
         change(&mut settings);
         self.edit(vec![settings.put(bucket)]).await;
     }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use enfilade_gateway::jobs::TaskPhase;
 use enfilade_gateway::jobs::{JobReport, JobSpec};
 use enfilade_gateway::remotes::{DOCUMENT, Remote, RemoteKind};
 use enfilade_meta::api::residency::RemoteId;
@@ -42,7 +43,11 @@ impl Cluster {
         self.run_jobs();
         let id = JobSpec::Queue(queue).standing_id().unwrap();
         self.job_until(id, |job| {
-            if job.tasks.iter().any(|task| task.state == "retrying") {
+            if job
+                .tasks
+                .iter()
+                .any(|task| task.state == TaskPhase::Retrying)
+            {
                 self.metadata.advance(Duration::from_millis(200));
             }
             test(job)

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use enfilade_gateway::jobs::MoveAction::{self, Migrate, Premigrate, Recall};
+use enfilade_gateway::jobs::TaskPhase;
 use enfilade_gateway::jobs::{self, JobReport, JobState};
 use enfilade_gateway::remotes::Price;
 use enfilade_meta::api::MetadataClient as _;
@@ -46,7 +47,11 @@ async fn raise(cloud: &Cloud, job: JobId, requests: u64) {
 }
 
 pub(super) fn is_still(job: &JobReport) -> bool {
-    job.state != JobState::Running && job.tasks.iter().all(|task| task.state != "running")
+    job.state != JobState::Running
+        && job
+            .tasks
+            .iter()
+            .all(|task| task.state != TaskPhase::Running)
 }
 
 #[tokio::test(start_paused = true)]

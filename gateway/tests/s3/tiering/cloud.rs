@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use enfilade_gateway::jobs::TaskPhase;
 use enfilade_gateway::jobs::{self, JobReport, JobSpec, MoveAction};
 use enfilade_gateway::remotes::{self, Remote, RemoteKind};
 use enfilade_meta::api::MetadataClient as _;
@@ -132,7 +133,11 @@ impl Cloud {
     ) -> JobReport {
         let cluster = &self.fixture.cluster;
         let ticking = |job: &JobReport| {
-            if job.tasks.iter().all(|task| task.state != "running") {
+            if job
+                .tasks
+                .iter()
+                .all(|task| task.state != TaskPhase::Running)
+            {
                 cluster.metadata.advance(Duration::from_millis(200));
             }
             test(job)

@@ -110,7 +110,7 @@ async fn set_storage(
     }
     for _ in 0..ATTEMPTS_MAX {
         let documents = cluster.documents().await?;
-        let mut storage = BucketStorage::of(&documents, bucket);
+        let mut storage = BucketStorage::of(&documents, bucket)?;
         storage.compression = request.compression.map_or(storage.compression, Into::into);
         storage.compress_encrypted =
             (request.compress_encrypted).unwrap_or(storage.compress_encrypted);
@@ -154,7 +154,7 @@ async fn describe(cluster: &Cluster, name: String) -> Result<BucketSettings, Adm
     let view = timeout(FACTS_TIMEOUT, cluster.view()).await??;
     let bucket = view.buckets.get(&name).ok_or_else(|| no_bucket(&name))?;
     let documents = cluster.documents().await?;
-    let mut storage = BucketStorage::of(&documents, bucket.id);
+    let mut storage = BucketStorage::of(&documents, bucket.id)?;
     let default = |profile| {
         ClassCatalog::new(&documents, profile)
             .default_class()
@@ -163,7 +163,7 @@ async fn describe(cluster: &Cluster, name: String) -> Result<BucketSettings, Adm
     };
     storage.class = storage.class.or_else(|| view.profile.map(default));
     let conversion = conversions(&documents, bucket.id).pop();
-    let setting = Setting::of(&documents, bucket.id);
+    let setting = Setting::of(&documents, bucket.id)?;
     let extracting = Jobs::unfinished(&documents, bucket.id);
     Ok(BucketSettings {
         name,

@@ -45,7 +45,7 @@ pub(super) async fn next_page(
             all: request.all,
             total: request.previous.unwrap_or_default(),
         };
-        let current = BucketStorage::of(&facts.documents, bucket);
+        let current = BucketStorage::of(&facts.documents, bucket)?;
         let current = review
             .catalog
             .storing(current.class_name())

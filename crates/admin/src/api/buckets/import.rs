@@ -43,7 +43,7 @@ pub(super) async fn start(
 
 /// The remote bucket with this name.
 pub(super) fn source(documents: &Documents, name: &str) -> Result<Remote, AdminError> {
-    let remote = remotes::by_name(documents, name);
+    let remote = remotes::by_name(documents, name)?;
     let remote = remote.filter(|remote| remote.kind == RemoteKind::Bucket && !remote.removing);
     remote.ok_or_else(|| {
         AdminError::not_found(format!(

@@ -45,7 +45,7 @@ pub(super) fn routes() -> Vec<Route> {
 async fn list(cluster: Cluster) -> Reply<Vec<ImportState>> {
     let (view, documents) = (cluster.view().await?, cluster.documents().await?);
     let states = view.buckets.values().filter_map(|bucket| {
-        let import = LiveImport::of(&documents, bucket.id)?;
+        let import = LiveImport::of(&documents, bucket.id).ok()??;
         Some(ImportState {
             bucket: bucket.name.clone(),
             remote: remotes::by_id(&documents, import.source).map(|remote| remote.name),

@@ -46,7 +46,7 @@ async fn status(cluster: &Cluster, only: Option<&str>) -> Reply<ReplicationStatu
     let mut rules = Vec::new();
     let buckets = view.buckets.values();
     for bucket in buckets.filter(|bucket| only.is_none_or(|id| id == bucket.id)) {
-        let stored = Rules::stored(&documents, bucket.id).map_err(AdminError::internal)?;
+        let stored = documents.read_of::<Rules>(bucket.id)?;
         let stored = stored.into_iter().flat_map(|stored| stored.0);
         rules.extend(stored.map(|rule| to_model(&bucket.name, rule)));
     }
@@ -118,7 +118,7 @@ async fn set(
     request.remotes.sort_unstable();
     request.remotes.dedup();
     for remote in &request.remotes {
-        let found = remotes::by_name(&documents, remote);
+        let found = remotes::by_name(&documents, remote)?;
         if !found.is_some_and(|found| found.kind == RemoteKind::Bucket && !found.removing) {
             return Err(AdminError::bad_request(format!(
                 "no remote bucket is named {remote:?}; register it with `enfilade remote add`"
@@ -134,7 +134,7 @@ async fn set(
     let is_kept = |old: &Rule| {
         old.is_plain() && old.prefix == request.prefix && request.remotes.contains(&old.remote)
     };
-    let loses_rules = match Rules::stored(&documents, bucket) {
+    let loses_rules = match documents.read_of::<Rules>(bucket) {
         Ok(stored) => stored.is_some_and(|stored| !stored.0.iter().all(is_kept)),
         Err(_) => true,
     };

@@ -1,6 +1,7 @@
 //! Issues join tokens, and admits the hosts that present one.
 
 use std::collections::BTreeMap;
+use std::future::ready;
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -8,7 +9,6 @@ use axum::extract::{Request, State};
 use enfilade_host::settings::MetaAddress;
 use enfilade_host::transport::policy::Policy;
 use enfilade_meta::api::document::{DocumentEdit, Documents};
-use enfilade_meta::api::root::RootRefusal;
 use enfilade_meta::env::Env;
 use enfilade_placement::{Enclosure, EnclosureState, Topology};
 use futures::future::join_all;
@@ -84,7 +84,7 @@ async fn issue(cluster: Cluster, Json(request): Json<JoinTokenRequest>) -> Reply
         token.map_err(AdminError::internal)
     };
     let mut expires_ms = now_ms + seconds * 1000;
-    let register = |documents: &Documents| {
+    let mut register = |documents: &Documents| {
         // Two tokens differ only in their expiry.
         while register::all(documents).any(|(_, it)| it.expires_ms == expires_ms) {
             expires_ms += 1;
@@ -99,35 +99,15 @@ async fn issue(cluster: Cluster, Json(request): Json<JoinTokenRequest>) -> Reply
         };
         Ok((expired.chain([entry.edit(&token.id())]).collect(), token))
     };
-    let token = edit_register(&cluster, register).await?;
+    let token = cluster
+        .update(|documents| ready(register(&documents)))
+        .await?;
     Ok(Json(IssuedJoinToken {
         token: token.text(),
         id: token.id(),
         expires_ms: token.expires_ms,
         address: token.address,
     }))
-}
-
-/// Commits the edits that `change` derives, unless the documents change first: it then runs again.
-async fn edit_register<T>(
-    cluster: &Cluster,
-    mut change: impl FnMut(&Documents) -> Result<(Vec<DocumentEdit>, T), AdminError>,
-) -> Result<T, AdminError> {
-    let attempts = async {
-        loop {
-            let (documents, env) = (cluster.documents().await?, Env::real());
-            let (edits, result) = change(&documents)?;
-            if edits.is_empty() {
-                return Ok(result);
-            }
-            let cache = cluster.admin.documents()?;
-            match cache.edit(&env, edits, Some(documents.revision())).await? {
-                Err(RootRefusal::StaleDocument) => {}
-                outcome => return Ok(outcome.map(|_| result)?),
-            }
-        }
-    };
-    timeout(FACTS_TIMEOUT, attempts).await?
 }
 
 fn describe((id, entry): (&str, Entry)) -> JoinTokenInfo {
@@ -155,7 +135,10 @@ async fn revoke(Param(id): Param<String>, cluster: Cluster) -> Reply<JoinTokenIn
             describe(found),
         ))
     };
-    edit_register(&cluster, delete).await.map(Json)
+    cluster
+        .update(|documents| ready(delete(&documents)))
+        .await
+        .map(Json)
 }
 
 /// Counts a host among the users of a registered token, or refuses it.
@@ -181,7 +164,7 @@ async fn count_use(
             None => Ok((vec![entry.edit(id)], ())),
         }
     };
-    edit_register(cluster, count).await
+    cluster.update(|documents| ready(count(&documents))).await
 }
 
 async fn admit(State(admin): State<Arc<Admin>>, request: Request) -> Reply<Admission> {

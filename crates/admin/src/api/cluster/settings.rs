@@ -1,11 +1,15 @@
 //! Cluster-wide settings.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use enfilade_gateway::remotes::{self, Remote, RemoteKind};
 use enfilade_gateway::{inline, jobs};
+use enfilade_meta::api::document::{DocumentEdit, Documents};
 use enfilade_meta::api::root::RootCommand;
+use enfilade_meta::api::root::RootView;
 use enfilade_meta::api::tuning::Tuning;
+use enfilade_meta::env::spawn_blocking;
 use tokio::time::timeout;
 
 use crate::api::error::{AdminError, Reply};
@@ -15,15 +19,17 @@ use crate::api::table::Access::{Read, Write};
 use crate::api::table::{Route, get, post};
 use crate::health::FACTS_TIMEOUT;
 use crate::model;
+use crate::model::identity::Name;
 use crate::model::inline::InlineDays;
+use crate::unreadable;
 use enfilade_recovery::mirror;
 
 pub(in crate::api) fn routes() -> Vec<Route> {
     vec![
-        get("/settings", Read, show)
-            .about("Returns the cluster's settings (`settings show`)."),
-        post("/settings", Write, set)
-            .about("Changes the given settings (`settings set`)."),
+        get("/settings", Read, show).about("Returns the cluster's settings (`settings show`)."),
+        post("/settings", Write, set).about("Changes the given settings (`settings set`)."),
+        post("/settings/discard", Write, discard)
+            .about("Deletes a stored setting that is unreadable (`settings discard`)."),
     ]
 }
 
@@ -48,8 +54,8 @@ async fn set(cluster: Cluster, Json(request): Json<model::Tuning>) -> Reply<mode
         let name = Some(name.as_str()).filter(|name| *name != "off");
         let documents = cluster.documents().await?;
         let is_fit = |one: Remote| one.kind == RemoteKind::Tier && !one.archives() && !one.removing;
-        if let Some(name) =
-            name.filter(|name| !remotes::by_name(&documents, name).is_some_and(is_fit))
+        if let Some(name) = name
+            && !remotes::by_name(&documents, name)?.is_some_and(is_fit)
         {
             return Err(AdminError::bad_request(format!(
                 "cannot copy metadata to {name:?}: it is not a tier with an online storage class; \
@@ -64,6 +70,23 @@ async fn set(cluster: Cluster, Json(request): Json<model::Tuning>) -> Reply<mode
     }
     cluster.submit(RootCommand::Tune(tuning)).await?;
     describe(&cluster, tuning).await
+}
+
+async fn discard(cluster: Cluster, Json(request): Json<Name>) -> Reply<Name> {
+    let (view, name) = (&cluster.view().await?, &request.name);
+    let decide = |documents: Arc<Documents>| async move {
+        let view = RootView::clone(view);
+        let found = spawn_blocking(move || unreadable::all(&view, &documents)).await;
+        let mut found = found.map_err(AdminError::internal)?.into_iter();
+        match found.find(|it| it.key.to_string() == *name) {
+            Some(found) => Ok((vec![DocumentEdit::delete(found.key)], ())),
+            None => Err(AdminError::not_found(format!(
+                "cannot discard {name:?}: no unreadable setting has that name; see `enfilade doctor`"
+            ))),
+        }
+    };
+    cluster.update(decide).await?;
+    Ok(Json(request))
 }
 
 async fn describe(cluster: &Cluster, tuning: Tuning) -> Reply<model::Tuning> {

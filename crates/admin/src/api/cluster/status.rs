@@ -1,5 +1,6 @@
 //! Cluster-wide routes: status, topology, token, TLS, bootstrap, and reports between processes.
 
+use std::future::ready;
 use std::sync::Arc;
 
 use axum::extract::State;
@@ -7,7 +8,6 @@ use axum::response::{IntoResponse, Response};
 use enfilade_host::credentials::Token;
 use enfilade_host::transport::policy::{self, Policy, Progress};
 use enfilade_meta::api::document::Documents;
-use enfilade_meta::api::root::RootRefusal;
 use enfilade_meta::env::Env;
 use enfilade_placement::Topology;
 use http::Method;
@@ -23,9 +23,6 @@ use crate::api::table::{Route, get, internal, post};
 use crate::backups;
 use crate::model;
 use crate::model::directory::ProcessVersion;
-
-/// The most attempts to edit the transport policy while processes keep advancing it.
-const EDITS_MAX: usize = 5;
 
 /// The body of `POST tls`.
 #[derive(Deserialize, ToSchema)]
@@ -98,7 +95,7 @@ async fn doctor(State(admin): State<Arc<Admin>>) -> Json<model::doctor::Diagnosi
 async fn capacity(cluster: Cluster) -> Reply<Vec<model::growth::CapacitySample>> {
     Ok(Json(crate::status::growth::history(
         &*cluster.documents().await?,
-    )))
+    )?))
 }
 
 async fn topology(cluster: Cluster) -> Reply<Topology> {
@@ -144,22 +141,14 @@ async fn change(
     decide: impl Fn(Policy, &Documents, &Topology) -> anyhow::Result<Policy>,
 ) -> Reply<Progress> {
     let view = cluster.view().await?;
-    let (cache, env) = (cluster.admin.documents()?, Env::real());
-    for _ in 0..EDITS_MAX {
-        let documents = cluster.documents().await?;
-        let edit = Policy::read(&documents)
-            .and_then(|policy| decide(policy, &documents, &view.topology)?.edit())
+    let edit = |documents: &Documents| {
+        let edit = Policy::read(documents)
+            .and_then(|policy| decide(policy, documents, &view.topology)?.edit())
             .map_err(|error| AdminError::conflict(format!("{error:#}")))?;
-        let edited = cache.edit(&env, vec![edit], None).await;
-        match edited.map_err(AdminError::unavailable)? {
-            Ok(documents) => return progress(&documents, &view.topology),
-            Err(RootRefusal::StaleDocument) => {}
-            Err(refusal) => return Err(AdminError::conflict(refusal)),
-        }
-    }
-    Err(AdminError::unavailable(
-        "the transport policy keeps changing; retry shortly",
-    ))
+        Ok((vec![edit], ()))
+    };
+    cluster.update(|documents| ready(edit(&documents))).await?;
+    progress(&cluster.admin.documents()?.current(), &view.topology)
 }
 
 fn progress(documents: &Documents, topology: &Topology) -> Reply<Progress> {

@@ -12,6 +12,7 @@ use crate::api::extract::{Cluster, Json};
 use crate::api::table::Access::{Read, Write};
 use crate::api::table::{Route, get, post};
 use crate::health::FACTS_TIMEOUT;
+use crate::model::states::RoleKind;
 use crate::model::{RoleLevel, Upgrade};
 
 /// Covers the wait of a new root leader for the reports of all processes.
@@ -58,12 +59,12 @@ fn summarize(view: &RootView, reports: &[RoleReport]) -> Upgrade {
     let newest = newest.unwrap_or(0).max(view.level);
     let role = |report: &RoleReport| {
         let (role, id) = match report.role {
-            Role::Meta(id) => ("meta", id.to_string()),
-            Role::Node(id) => ("node", id.to_string()),
-            Role::Gateway(id) => ("gateway", id.to_string()),
+            Role::Meta(id) => (RoleKind::Meta, id.to_string()),
+            Role::Node(id) => (RoleKind::Node, id.to_string()),
+            Role::Gateway(id) => (RoleKind::Gateway, id.to_string()),
         };
         RoleLevel {
-            role: role.to_owned(),
+            role,
             id,
             newest: report.newest.get(),
             age_seconds: report.age.as_secs(),

@@ -74,9 +74,9 @@ impl SignIn {
         let documents = cluster.documents().await?;
         let directory = cluster.admin.identities.directory(&documents);
         let provider = directory.oidc_provider(&step.provider).cloned();
-        let (provider, settings) = (provider.zip(Settings::of(&documents, &step.provider)))
+        let (provider, settings) = (provider.zip(documents.read::<Settings>(&step.provider)?))
             .ok_or_else(|| AdminError::not_found("the console does not offer that provider"))?;
-        let proxy = oidc_proxy(&documents, &step.provider);
+        let proxy = oidc_proxy(&documents, &step.provider)?;
         Ok(Ok(Self {
             parts,
             step,

@@ -6,17 +6,15 @@ use enfilade_host::plural::counted;
 use enfilade_meta::api::class::{Class, STANDARD};
 use enfilade_meta::api::document::DocumentEdit;
 use enfilade_meta::api::root::RootRefusal;
-use enfilade_meta::env::Env;
 use enfilade_placement::intent::{ClassIntent, Unmet};
 use enfilade_placement::{PoolId, Profile};
-use tokio::time::timeout;
 
 use crate::api::error::{AdminError, Reply};
 use crate::api::extract::{Cluster, Json, Param};
 use crate::api::remotes::check_storage_class_name;
 use crate::api::table::Access::{Read, Write};
 use crate::api::table::{Route, get, post};
-use crate::health::{FACTS_TIMEOUT, Sources};
+use crate::health::Sources;
 use crate::model::classes::{AddClass, ClassInfo, ClassList, Intent, SetClass};
 use crate::status::Facts;
 use crate::status::classes::ClassReview;
@@ -27,9 +25,6 @@ const CLASSES_MAX: usize = 16;
 
 /// The limit on class names, including those of removed classes.
 const NAMES_MAX: usize = 1024;
-
-/// The number of times that an edit is decided again after a concurrent change.
-pub(super) const ATTEMPTS: usize = 32;
 
 /// The overhead of profile 1+16.
 const OVERHEAD_MAX: f64 = 17.0;
@@ -295,24 +290,13 @@ pub(super) async fn edit<T>(
     cluster: &Cluster,
     decide: impl Fn(&Facts, ClassReview<'_>) -> Result<(Vec<DocumentEdit>, T), AdminError>,
 ) -> Reply<T> {
-    let (mut facts, env) = (gather(cluster).await?, Env::real());
-    for _ in 0..ATTEMPTS {
-        facts.documents = cluster.documents().await?;
-        // Read after the documents, so that it has every bucket that they refer to.
+    let decide = &decide;
+    let change = |documents| async move {
+        // Gathered after the documents, so that it has every bucket that they refer to.
+        let mut facts = gather(cluster).await?;
+        facts.documents = documents;
         facts.view.buckets = cluster.view().await?.buckets.clone();
-        let (edits, reply) = decide(&facts, review(cluster, &facts)?)?;
-        if edits.is_empty() {
-            return Ok(Json(reply));
-        }
-        let revision = Some(facts.documents.revision());
-        let edited = cluster.admin.documents()?.edit(&env, edits, revision);
-        match timeout(FACTS_TIMEOUT, edited).await?? {
-            Ok(_) => return Ok(Json(reply)),
-            Err(RootRefusal::StaleDocument) => {}
-            Err(refusal) => return Err(refusal.into()),
-        }
-    }
-    Err(AdminError::unavailable(
-        "the configuration keeps changing; retry shortly",
-    ))
+        decide(&facts, review(cluster, &facts)?)
+    };
+    cluster.update(change).await.map(Json)
 }

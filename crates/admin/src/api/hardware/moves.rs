@@ -12,7 +12,7 @@ use crate::api::table::Access::{Read, Write};
 use crate::api::table::{Route, get, post};
 use crate::model;
 use crate::model::{Blocked, BlockedCause, MoveRequest, MoveResponse};
-use crate::status::{Facts, blocked, word};
+use crate::status::{Facts, blocked};
 
 pub(in crate::api) fn routes() -> Vec<Route> {
     vec![
@@ -78,8 +78,8 @@ fn moves(facts: &Facts) -> model::Moves {
         member: intent.member,
         from: intent.from.map(|drive| drive.to_string()),
         to: intent.to.to_string(),
-        reason: intent.reason.word().to_owned(),
-        stage: word(intent.stage),
+        reason: intent.reason.into(),
+        stage: intent.stage.into(),
     };
     let holds = |drive: DriveId, subject: Subject| match subject {
         Subject::Drive(id) => id == drive,

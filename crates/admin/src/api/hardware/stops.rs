@@ -12,6 +12,7 @@ use crate::api::extract::{Cluster, Json};
 use crate::api::table::Access::Read;
 use crate::api::table::{Route, post};
 use crate::model::service::{EnclosureList, StopVerdict};
+use crate::model::states::Port;
 use crate::model::{Group, Process};
 use crate::status::{self, Facts, group_name};
 
@@ -167,7 +168,7 @@ fn mark_silent(facts: &mut Facts) {
     for enclosure in facts.view.topology.enclosures.values_mut() {
         let mut ports = facts.inspection.unreachable.iter();
         if enclosure.state == EnclosureState::Suspect
-            || ports.any(|one| one.enclosure == enclosure.id.get() && one.port == "data")
+            || ports.any(|one| one.enclosure == enclosure.id.get() && one.port == Port::Data)
         {
             enclosure.state = enclosure.state.max(EnclosureState::Down);
         }

@@ -9,7 +9,7 @@ use enfilade_meta::env::Env;
 use enfilade_placement::Profile;
 use tokio::time::timeout;
 
-use super::classes::{ATTEMPTS, check_vacancy, gather, review};
+use super::classes::{check_vacancy, gather, review};
 use crate::api::cluster::jobs::describe;
 use crate::api::error::{AdminError, Reply};
 use crate::api::extract::{Cluster, Json};
@@ -18,6 +18,9 @@ use crate::health::FACTS_TIMEOUT;
 use crate::model::classes::{WidenClass, Widening};
 use crate::status::Facts;
 use crate::status::classes::ClassReview;
+
+/// The concurrent changes after which a request gives up.
+const ATTEMPTS: usize = 32;
 
 /// Asking for the present default again resumes a conversion that was cancelled or has failed.
 pub(super) async fn widen(cluster: Cluster, Json(request): Json<WidenClass>) -> Reply<Widening> {
@@ -133,7 +136,8 @@ fn design(
 /// The number of buckets that follow the default class, and the bytes of their versions.
 async fn followers(cluster: &Cluster, facts: &Facts) -> Result<(usize, u64), AdminError> {
     let mut buckets = BTreeSet::from_iter(facts.view.buckets.values().map(|bucket| bucket.id));
-    buckets.retain(|id| BucketStorage::of(&facts.documents, *id).class.is_none());
+    buckets
+        .retain(|id| BucketStorage::of(&facts.documents, *id).is_ok_and(|it| it.class.is_none()));
     let usages = timeout(FACTS_TIMEOUT, cluster.metadata.usage_of(&buckets)).await??;
     let sizes = usages
         .values()

@@ -17,7 +17,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use enfilade_iam::policy::Place;
 use enfilade_iam::{Directory, Policy, PolicyKind, ROOT_ACCOUNT};
 use enfilade_meta::api::document::{DocumentEdit, DocumentKey, Documents};
-use enfilade_meta::api::root::{RootRefusal, RootView};
+use enfilade_meta::api::root::RootView;
 use enfilade_meta::env::Env;
 use serde::Serialize;
 use tokio::time::timeout;
@@ -26,6 +26,7 @@ pub(super) use self::explain::bucket_policy;
 use super::error::{AdminError, Reply};
 use super::extract::{Cluster, Json};
 use super::table::Route;
+use crate::api::extract::UPDATE_TIMEOUT;
 use crate::health::FACTS_TIMEOUT;
 use crate::model::identity::Name;
 
@@ -33,9 +34,6 @@ use crate::model::identity::Name;
 /// that it read. This serializes the edits, so that a check across documents, such as the
 /// uniqueness of an access key, cannot race. Edits of other documents do not conflict with them.
 const GUARD: &str = "identity-guard";
-
-/// The time allowed for an edit, including its retries.
-const EDIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(super) fn routes() -> Vec<Route> {
     let modules = [
@@ -169,45 +167,24 @@ async fn edit<T>(
     cluster: &Cluster,
     change: impl Fn(&mut Transaction) -> Result<T, AdminError>,
 ) -> Reply<T> {
-    let (admin, env) = (&cluster.admin, Env::real());
-    let attempts = async {
-        let _turn = admin.identity_edits.lock().await;
-        loop {
-            let documents = cluster.documents().await?;
-            let directory = admin.identities.directory(&documents);
-            // Read second, so that it has the bucket of each document, unless that was deleted.
-            let view = timeout(FACTS_TIMEOUT, cluster.view()).await??;
-            let guard = DocumentKey::cluster(GUARD, "");
-            let revision = documents
-                .get(&guard)
-                .map_or(0, |document| document.revision);
-            let edits = vec![DocumentEdit::put(guard, "{}").expecting(revision)];
-            let mut transaction = Transaction {
-                view: &view,
-                documents: &documents,
-                directory: &directory,
-                edits,
-            };
-            let reply = change(&mut transaction)?;
-            if transaction.edits.is_empty() {
-                return Ok(Json(reply));
-            }
-            match admin
-                .documents()?
-                .edit(&env, transaction.edits, None)
-                .await?
-            {
-                Ok(_) => return Ok(Json(reply)),
-                Err(RootRefusal::StaleDocument) => {
-                    env.clock
-                        .sleep(Duration::from_millis(env.random.next_u64() % 50))
-                        .await;
-                }
-                Err(refusal) => return Err(refusal.into()),
-            }
-        }
+    let (admin, change) = (&cluster.admin, &change);
+    let decide = |documents: Arc<Documents>| async move {
+        let directory = admin.identities.directory(&documents);
+        // Read second, so that it has the bucket of each document, unless that was deleted.
+        let view = timeout(FACTS_TIMEOUT, cluster.view()).await??;
+        let guard = DocumentKey::cluster(GUARD, "");
+        let revision = documents.revision_of(&guard);
+        let mut transaction = Transaction {
+            view: &view,
+            documents: &documents,
+            directory: &directory,
+            edits: vec![DocumentEdit::put(guard, "{}").expecting(revision)],
+        };
+        let reply = change(&mut transaction)?;
+        Ok((transaction.edits, Json(reply)))
     };
-    timeout(EDIT_TIMEOUT, attempts).await?
+    let _turn = timeout(UPDATE_TIMEOUT, admin.identity_edits.lock()).await?;
+    cluster.update(decide).await
 }
 
 /// Commits an edit of a document that refers to identities, unless they change after `change` has

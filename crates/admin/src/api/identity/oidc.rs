@@ -52,10 +52,10 @@ async fn list(cluster: Cluster) -> Reply<Vec<model::OidcProvider>> {
     let directory = cluster.admin.identities.directory(&documents);
     let all = directory.oidc_providers().values();
     let all = all.map(|it| {
-        let console = Settings::of(&documents, &it.name);
-        describe(it, console, oidc_proxy(&documents, &it.name))
+        let console = documents.read::<Settings>(&it.name)?;
+        Ok(describe(it, console, oidc_proxy(&documents, &it.name)?))
     });
-    Ok(Json(all.collect()))
+    all.collect::<Result<_, _>>().map(Json)
 }
 
 /// Keys that were fetched without TLS could be anyone's.

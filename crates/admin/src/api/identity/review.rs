@@ -8,7 +8,8 @@ use enfilade_meta::api::root::RootView;
 use crate::api::routes::Admin;
 use crate::api::table::ROUTES;
 use crate::doctor::judge::Findings;
-use crate::model::doctor::{Finding, Severity};
+use crate::model::health::{Finding, Severity};
+use crate::status::codes;
 
 /// The names of the resources of the admin API.
 pub(super) fn admin_resources() -> Vec<&'static str> {
@@ -34,7 +35,12 @@ pub(crate) fn findings(admin: &Admin, view: &RootView, documents: &Documents) ->
         if let Ok(Some(problem)) | Err(problem) = problem {
             let advice = "store a corrected policy; until then, that part has no effect";
             let problem = problem.to_string();
-            findings.add((Severity::Warning, "policies"), &subject, problem, advice);
+            findings.add(
+                (Severity::Warning, codes::POLICY_INEFFECTIVE),
+                &subject,
+                problem,
+                advice,
+            );
         }
     };
     let resources = admin_resources();

@@ -1,9 +1,10 @@
 //! Users and their accounts.
 
-use enfilade_gateway::subject::{QOS, QUOTA, Subject};
+use enfilade_gateway::subject::{QUOTA, Subject};
 use enfilade_iam::directory::{ACCOUNT, USER};
 use enfilade_iam::{Account, Directory, ROOT_ACCOUNT, User};
 use enfilade_meta::api::document::DocumentEdit;
+use enfilade_meta::api::qos::QOS;
 use enfilade_meta::env::Env;
 
 use super::{Transaction, check, directory, edit, find, keys};

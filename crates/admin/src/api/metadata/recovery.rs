@@ -19,6 +19,7 @@ use crate::api::extract::{Cluster, Json, Param, RawBody};
 use crate::api::table::Access::{Read, Write};
 use crate::api::table::{Route, get, internal, post};
 use crate::health::Sources;
+use crate::model::recovery::RecoveryState;
 use crate::model::recovery::{FinishRequest, GonePage, NewerPage, NewerRequest, Recovery, Verdict};
 use crate::status::gather::Volumes;
 use crate::{model, status};
@@ -60,7 +61,7 @@ async fn export(cluster: Cluster, RawBody(body): RawBody) -> Result<Response, Ad
 
 async fn progress(cluster: Cluster) -> Reply<Recovery> {
     let mut recovery = describe(&cluster).await?;
-    if recovery.state == "recovering" && !recovery.loading {
+    if recovery.state == RecoveryState::Recovering && !recovery.loading {
         recovery.verdict = Some(verdict(&cluster).await?);
     }
     if recovery.loading {

@@ -86,7 +86,7 @@ pub(super) fn routes() -> Vec<Route> {
 /// Returns a remote and the revision of its document.
 fn find(documents: &Documents, of: Collection, name: &str) -> Result<(Remote, u64), AdminError> {
     let noun = of.noun();
-    match remotes::by_name(documents, name) {
+    match remotes::by_name(documents, name)? {
         Some(remote) if Collection::of(remote.kind) == of => {
             let revision = documents.get(&remote.key()).map_or(0, |one| one.revision);
             Ok((remote, revision))

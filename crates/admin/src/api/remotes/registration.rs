@@ -1,5 +1,6 @@
 //! Adds and updates remotes. Nothing is stored until the remote has passed its probe.
 
+use std::future::ready;
 use std::path::Path;
 
 use enfilade_gateway::remotes::{self, Remote, RemoteKind};
@@ -8,7 +9,7 @@ use enfilade_meta::api::class::CLASS_KIND;
 use enfilade_meta::api::document::{DocumentEdit, Documents};
 use enfilade_meta::api::key::ObjectKey;
 use enfilade_meta::api::residency::RemoteId;
-use enfilade_meta::api::root::{RootRefusal, RootView};
+use enfilade_meta::api::root::RootView;
 use enfilade_meta::env::Env;
 use enfilade_remote::webhook::Webhook;
 use enfilade_remote::{Location, Marker, RemoteError, TierStore};
@@ -72,21 +73,9 @@ pub(super) async fn add(
 
 /// Stores a new remote. It repeats its checks whenever another document changes first.
 async fn insert(cluster: &Cluster, remote: &Remote) -> Result<(), AdminError> {
-    let env = Env::real();
-    for _ in 0..REMOTES_MAX {
-        let documents = cluster.documents().await?;
-        check_unique(&documents, remote)?;
-        let edits = vec![DocumentEdit::put(remote.key(), remote.encode())];
-        let (cache, revision) = (cluster.admin.documents()?, documents.revision());
-        match cache.edit(&env, edits, Some(revision)).await? {
-            Ok(_) => return Ok(()),
-            Err(RootRefusal::StaleDocument) => {}
-            Err(refusal) => return Err(refusal.into()),
-        }
-    }
-    Err(AdminError::unavailable(
-        "the remotes keep changing; retry shortly",
-    ))
+    let edits = || vec![DocumentEdit::put(remote.key(), remote.encode())];
+    let decide = |documents: &Documents| check_unique(documents, remote).map(|()| (edits(), ()));
+    cluster.update(|documents| ready(decide(&documents))).await
 }
 
 pub(super) async fn update(
@@ -161,6 +150,8 @@ pub(in crate::api) fn check_storage_class_name(name: &str) -> Result<(), AdminEr
 }
 
 fn check_unique(documents: &Documents, new: &Remote) -> Result<(), AdminError> {
+    // An unreadable remote may have the same name or location.
+    remotes::check_all(documents)?;
     let all = remotes::all(documents);
     let namesake = all
         .iter()

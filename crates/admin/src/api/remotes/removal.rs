@@ -128,7 +128,8 @@ async fn check_unused(
         .or_else(|| notification::refers_to(&documents, *id));
     let transition = transitions_to(&documents, name).filter(|_| *kind == RemoteKind::Tier);
     let follower = root.buckets.values().find(|bucket| {
-        LiveImport::of(&documents, bucket.id).is_some_and(|it| it.source == *id && !it.is_cut_over)
+        let follows = |it: LiveImport| it.source == *id && !it.is_cut_over;
+        LiveImport::of(&documents, bucket.id).map_or(true, |it| it.is_some_and(follows))
     });
     let mut running = jobs::unfinished(&documents).into_iter();
     let cause = if let Some(rule) = rule {

@@ -18,7 +18,7 @@ use super::{Collection, find, options};
 use crate::api::error::{AdminError, Reply};
 use crate::api::extract::{Cluster, Json};
 use crate::api::routes::Admin;
-use crate::model::health::HealthFinding;
+use crate::model::health::Finding;
 use crate::model::remotes::{RemoteJson, RemoteState};
 use crate::status::{Facts, codes};
 
@@ -113,7 +113,7 @@ async fn check(admin: &Admin, remote: &Remote) -> Result<Option<String>, RemoteE
         RemoteKind::Bucket => {
             let client = remote.open_bucket(&admin.keyring)?;
             client.probe().await?;
- Ok(None)
+            Ok(None)
         }
         RemoteKind::Webhook => match admin.remote_faults().remove(&remote.name) {
             Some(fault) => Err(RemoteError::Unavailable(fault)),
@@ -130,11 +130,7 @@ pub(super) fn queued(partitions: &[WorkStatus], id: RemoteId) -> u64 {
 }
 
 /// The findings of `status`. They come from the gateways' checks, so no remote is contacted.
-pub(crate) async fn findings(
-    admin: &Admin,
-    facts: &Facts,
-    documents: &Documents,
-) -> Vec<HealthFinding> {
+pub(crate) async fn findings(admin: &Admin, facts: &Facts, documents: &Documents) -> Vec<Finding> {
     let all = remotes::all(documents);
     let (mut usage, mut found) = (BTreeMap::new(), Vec::new());
     if let Some(metadata) = admin.metadata.get().filter(|_| !all.is_empty())
@@ -180,7 +176,7 @@ fn of_remote(
     fault: Option<&String>,
     usage: RemoteUsage,
     is_foreign: bool,
-) -> Vec<HealthFinding> {
+) -> Vec<Finding> {
     let Remote { name, kind, .. } = remote;
     let subject = format!("{kind} {name}");
     let mut found = Vec::new();

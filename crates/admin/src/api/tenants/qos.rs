@@ -1,11 +1,13 @@
 //! The limits and shares of tenants.
 
-use enfilade_gateway::subject::{QOS, Subject};
+use std::sync::Arc;
+
+use enfilade_gateway::subject::Subject;
+use enfilade_meta::api::document::Unreadable;
 use enfilade_meta::api::document::{DocumentEdit, DocumentKey, Documents};
+use enfilade_meta::api::qos::QOS;
 use enfilade_meta::api::qos::{POLICIES_MAX, QosPolicy};
-use enfilade_meta::api::root::{RootCommand, RootRefusal, RootView};
-use enfilade_meta::env::Env;
-use enfilade_placement::RequestId;
+use enfilade_meta::api::root::RootView;
 
 use super::subjects;
 use crate::api::error::{AdminError, Reply};
@@ -16,9 +18,6 @@ use crate::model::qos::{
     BuiltInName, PolicyChange, PolicyValues, TenantName, TenantPolicies, TenantPolicy,
 };
 use crate::model::subject::SubjectName;
-
-/// The most attempts of an edit while other documents keep changing.
-const ATTEMPTS_MAX: usize = 16;
 
 /// The most shares that a refusal lists.
 const LISTED_MAX: usize = 5;
@@ -36,7 +35,7 @@ pub(in crate::api) fn routes() -> Vec<Route> {
 
 async fn list(cluster: Cluster) -> Reply<TenantPolicies> {
     let (documents, view) = (cluster.documents().await?, cluster.view().await?);
-    let policies = policies(&view, &documents);
+    let policies = policies(&view, &documents)?;
     let shares = policies.iter().filter_map(|policy| policy.share);
     let shares = shares.map(u32::from).sum();
     Ok(Json(TenantPolicies { policies, shares }))
@@ -111,29 +110,22 @@ async fn edit(
     tenant: &TenantName,
     decide: impl Fn(Option<QosPolicy>, &[TenantPolicy]) -> Result<Option<QosPolicy>, AdminError>,
 ) -> Reply<TenantPolicy> {
-    for _ in 0..ATTEMPTS_MAX {
-        let (documents, view) = (cluster.documents().await?, cluster.view().await?);
+    let decide = &decide;
+    let change = |documents: Arc<Documents>| async move {
+        let view = cluster.view().await?;
         let key = key(&view, &documents, tenant)?;
-        let old = documents.get(&key).map(QosPolicy::of);
-        let new = decide(old, &policies(&view, &documents))?;
-        let command = RootCommand::EditDocuments {
-            edits: vec![match new {
-                Some(policy) => DocumentEdit::put(key, policy.body()),
-                None => DocumentEdit::delete(key),
-            }],
-            expected: Some(documents.revision()),
-        };
-        let request = RequestId::new(Env::real().random.next_u128());
-        match cluster.metadata.root(request, command).await? {
-            Err(RootRefusal::StaleDocument) => continue,
-            outcome => outcome?,
+        let new = decide(
+            documents.read_at(key.clone())?,
+            &policies(&view, &documents)?,
+        )?;
+        let edit = match new {
+            Some(policy) => DocumentEdit::put(key, policy.body()),
+            None => DocumentEdit::delete(key),
         };
         let policy = TenantPolicy::new(tenant.clone(), new.unwrap_or_default());
-        return Ok(Json(policy));
-    }
-    Err(AdminError::unavailable(format!(
-        "cannot change the QoS policy of {tenant}: the cluster's settings keep changing; retry"
-    )))
+        Ok((vec![edit], Json(policy)))
+    };
+    cluster.update(change).await
 }
 
 fn key(
@@ -149,14 +141,15 @@ fn key(
     Ok(subjects::resolve(view, documents, &subject)?.key(QOS))
 }
 
-fn policies(view: &RootView, documents: &Documents) -> Vec<TenantPolicy> {
-    let named = Subject::all(documents, QOS).filter_map(|(subject, document)| {
+fn policies(view: &RootView, documents: &Documents) -> Result<Vec<TenantPolicy>, Unreadable> {
+    let named = Subject::all(documents, QOS).filter_map(|(subject, _)| {
         let name = subjects::name_of(view, &subject)?;
-        Some(TenantPolicy::new(name.into(), QosPolicy::of(document)))
+        Some((name.into(), subject.key(QOS)))
     });
-    let built_in = BuiltInName::ALL.map(|name| {
-        let policy = documents.get(&name.tenant().key()).map(QosPolicy::of);
-        TenantPolicy::new(TenantName::BuiltIn(name), policy.unwrap_or_default())
-    });
-    named.chain(built_in).collect()
+    let built_in = BuiltInName::ALL.map(|name| (TenantName::BuiltIn(name), name.tenant().key()));
+    let read = |(name, key)| {
+        let policy = documents.read_at(key)?;
+        Ok(TenantPolicy::new(name, policy.unwrap_or_default()))
+    };
+    named.chain(built_in).map(read).collect()
 }

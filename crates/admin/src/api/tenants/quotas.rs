@@ -7,6 +7,7 @@ use enfilade_gateway::quota::{Amount, Owners, Quota};
 use enfilade_gateway::subject::{QUOTA, Subject};
 use enfilade_host::plural::counted;
 use enfilade_meta::api::document::Documents;
+use enfilade_meta::api::document::TypedDocument as _;
 use enfilade_meta::api::root::RootView;
 use enfilade_placement::units::ByteSize;
 use http::Uri;
@@ -61,7 +62,7 @@ impl<'a> Snapshot<'a> {
         };
         // Gateways refuse all writes under an unreadable quota, so it is shown with limits of 0.
         let (bytes, objects) = (Some(0), Some(0));
-        let quota = Quota::parse(document).unwrap_or(Quota { bytes, objects });
+        let quota = Quota::parse(&document.body).unwrap_or(Quota { bytes, objects });
         Ok((subject, Some((document.revision, quota))))
     }
 

@@ -149,7 +149,7 @@ async fn doctor_names_every_stored_rule_with_a_star() {
     let view = metadata.watch_shared(0, Duration::ZERO).await.unwrap();
     let documents = admin.documents().unwrap().refresh().await.unwrap();
     let findings = crate::doctor::rules::findings(&view, &documents);
-    let mut named = Vec::from_iter(findings.into_iter().flat_map(|it| it.subjects));
+    let mut named = Vec::from_iter(findings.into_iter().map(|it| it.subject));
     named.sort();
     let prefixes = [
         "*.event",

@@ -24,6 +24,7 @@ use crate::api::identity::bucket_policy;
 use crate::api::table::Access::Read;
 use crate::api::table::{Route, post};
 use crate::health::FACTS_TIMEOUT;
+use crate::model::states::{CopyKind, CopyStatus, ObjectState};
 use crate::model::tiering::{FindObject, LOCAL, ObjectCopies, ObjectCopy};
 
 /// The S3 version id of what was written while versioning was not enabled.
@@ -71,7 +72,7 @@ async fn locate(
         etag: record.etag.clone(),
         modified: time(record.modified_ms),
         accessed: (residency.accessed_ms > 0).then(|| time(residency.accessed_ms)),
-        state: state(&record, is_local).to_owned(),
+        state: state(&record, is_local),
         restored_until: match residency.restore {
             Some(Restore::Until(end)) => Some(time(end)),
             _ => None,
@@ -152,7 +153,7 @@ async fn find(
     )))
 }
 
-fn state(record: &ObjectRecord, is_local: bool) -> &'static str {
+fn state(record: &ObjectRecord, is_local: bool) -> ObjectState {
     let residency = record.residency();
     let has = |state| residency.in_state(state).next().is_some();
     match (is_local, residency.restore) {
@@ -162,14 +163,16 @@ fn state(record: &ObjectRecord, is_local: bool) -> &'static str {
                 .iter()
                 .all(|copy| copy.state == CopyState::Pending) =>
         {
-            "lost"
+            ObjectState::Lost
         }
-        (true, Some(Restore::Until(_))) => "restored",
-        (true, _) if has(CopyState::Verified) => "premigrated",
-        (true, _) => "resident",
-        (false, Some(_)) => "restoring",
-        (false, None) if residency.class.is_none() && has(CopyState::Source) => "importing",
-        (false, None) => "migrated",
+        (true, Some(Restore::Until(_))) => ObjectState::Restored,
+        (true, _) if has(CopyState::Verified) => ObjectState::Premigrated,
+        (true, _) => ObjectState::Resident,
+        (false, Some(_)) => ObjectState::Restoring,
+        (false, None) if residency.class.is_none() && has(CopyState::Source) => {
+            ObjectState::Importing
+        }
+        (false, None) => ObjectState::Migrated,
     }
 }
 
@@ -190,17 +193,17 @@ fn copies(documents: &Documents, record: &ObjectRecord, is_local: bool) -> Vec<O
     };
     let local = is_local.then(|| ObjectCopy {
         place: LOCAL.to_owned(),
-        kind: LOCAL.to_owned(),
-        state: "stored".to_owned(),
+        kind: CopyKind::Local,
+        state: CopyStatus::Stored,
         since: None,
         location: layout(record),
     });
     let remote = record.residency().copies.iter().map(|copy| {
         let (kind, state) = match copy.state {
-            CopyState::Pending => ("tier", "pending"),
-            CopyState::Verified => ("tier", "verified"),
-            CopyState::Damaged => ("tier", "damaged"),
-            CopyState::Source => ("source", "stored"),
+            CopyState::Pending => (CopyKind::Tier, CopyStatus::Pending),
+            CopyState::Verified => (CopyKind::Tier, CopyStatus::Verified),
+            CopyState::Damaged => (CopyKind::Tier, CopyStatus::Damaged),
+            CopyState::Source => (CopyKind::Source, CopyStatus::Stored),
         };
         let mut location = url(copy.remote);
         if copy.state != CopyState::Source {
@@ -209,22 +212,22 @@ fn copies(documents: &Documents, record: &ObjectRecord, is_local: bool) -> Vec<O
         }
         ObjectCopy {
             place: remote_name(documents, copy.remote),
-            kind: kind.to_owned(),
-            state: state.to_owned(),
+            kind,
+            state,
             since: Some(time(copy.since_ms)),
             location,
         }
     });
     let replicas = record.residency().replication.iter().map(|(id, state)| {
         let state = match state {
-            ReplicationState::Pending => "pending",
-            ReplicationState::Completed => "completed",
-            ReplicationState::Failed => "failed",
+            ReplicationState::Pending => CopyStatus::Pending,
+            ReplicationState::Completed => CopyStatus::Completed,
+            ReplicationState::Failed => CopyStatus::Failed,
         };
         ObjectCopy {
             place: remote_name(documents, *id),
-            kind: "replica".to_owned(),
-            state: state.to_owned(),
+            kind: CopyKind::Replica,
+            state,
             since: None,
             location: url(*id),
         }

@@ -1,5 +1,7 @@
 //! Tiering rules, pins, allowances and watermarks.
 
+use std::future::ready;
+
 use enfilade_gateway::LIFECYCLE_KIND;
 use enfilade_gateway::jobs::{self, JobSpec};
 use enfilade_gateway::remotes::{self, RemoteKind};
@@ -8,9 +10,8 @@ use enfilade_host::parse;
 use enfilade_meta::api::class::{BucketStorage, ClassCatalog, STANDARD};
 use enfilade_meta::api::document::{DocumentEdit, DocumentKey, Documents};
 use enfilade_meta::api::residency::RemoteId;
-use enfilade_meta::api::root::{RootCommand, RootRefusal};
 use enfilade_meta::env::Env;
-use enfilade_placement::{BucketId, RequestId};
+use enfilade_placement::BucketId;
 use tokio::time::timeout;
 
 use crate::api::buckets::catalog::bucket_id;
@@ -20,10 +21,8 @@ use crate::api::table::Access::{Read, Write};
 use crate::api::table::{Route, get, post};
 use crate::health::FACTS_TIMEOUT;
 use crate::model::jobs::Job;
+use crate::model::states::SpillState;
 use crate::model::tiering::{self as model, Change, LOCAL};
-
-/// The most attempts to store a change while other documents keep changing.
-const ATTEMPTS_MAX: usize = 16;
 
 /// Above this high watermark, little space is left for the writes that arrive during spilling.
 const HIGH_ADVISED_MAX: u8 = 85;
@@ -149,7 +148,7 @@ fn warnings(documents: &Documents, id: BucketId, policy: &Policy, change: &Chang
         return warnings;
     };
     if let Some(class) = &rule.class {
-        if class == BucketStorage::of(documents, id).class_name() {
+        if BucketStorage::of(documents, id).is_ok_and(|it| it.class_name() == class) {
             warnings.push(format!(
                 "{class} is the class of bucket {bucket}, so only objects in other classes move"
             ));
@@ -163,7 +162,7 @@ fn warnings(documents: &Documents, id: BucketId, policy: &Policy, change: &Chang
         }
     }
     warnings.extend(offline_warning(documents, rule.tier));
-    if rule.spill && Watermarks::load(documents).is_none() {
+    if rule.spill && Watermarks::load(documents) == Ok(None) {
         warnings.push("nothing spills until `enfilade tier watermarks` is set".to_owned());
     }
     let mut shorter = policy.rules.range(..prefix.to_owned()).rev();
@@ -191,7 +190,7 @@ fn resolve(
     rule: &model::Rule,
 ) -> Result<Rule, AdminError> {
     let (destination, class) = match rule.to.as_deref() {
-        Some(name) if remotes::by_name(documents, name).is_some() => {
+        Some(name) if remotes::by_name(documents, name)?.is_some() => {
             (Some(tier(documents, name)?), None)
         }
         Some(name) => (None, Some(class(catalog, name)?)),
@@ -240,7 +239,7 @@ fn class(catalog: Option<&ClassCatalog>, name: &str) -> Result<String, AdminErro
 
 /// Looks up a tier that accepts new copies.
 fn tier(documents: &Documents, name: &str) -> Result<RemoteId, AdminError> {
-    match remotes::by_name(documents, name).filter(|remote| remote.kind == RemoteKind::Tier) {
+    match remotes::by_name(documents, name)?.filter(|remote| remote.kind == RemoteKind::Tier) {
         Some(tier) if tier.removing => Err(AdminError::conflict(format!(
             "tier {name} is being removed: choose another"
         ))),
@@ -256,19 +255,8 @@ async fn store(
     cluster: &Cluster,
     edits: impl Fn(&Documents) -> Result<Vec<DocumentEdit>, AdminError> + Send + Sync,
 ) -> Result<(), AdminError> {
-    for _ in 0..ATTEMPTS_MAX {
-        let documents = cluster.documents().await?;
-        let command = RootCommand::EditDocuments {
-            edits: edits(&documents)?,
-            expected: Some(documents.revision()),
-        };
-        let request = RequestId::new(Env::real().random.next_u128());
-        match timeout(FACTS_TIMEOUT, cluster.metadata.root(request, command)).await?? {
-            Err(RootRefusal::StaleDocument) => {}
-            outcome => return Ok(outcome.map(drop)?),
-        }
-    }
-    Err(RootRefusal::StaleDocument.into())
+    let decide = |documents: &Documents| Ok((edits(documents)?, ()));
+    cluster.update(|documents| ready(decide(&documents))).await
 }
 
 /// Reads a bucket's rules and pins.
@@ -325,7 +313,7 @@ pub(super) fn show_rule(
 
 async fn allowance(Param(name): Param<String>, cluster: Cluster) -> Reply<Allowance> {
     let documents = cluster.documents().await?;
-    Ok(Json(Allowance::load(&documents, tier(&documents, &name)?)))
+    Ok(Json(Allowance::load(&documents, tier(&documents, &name)?)?))
 }
 
 async fn allow(
@@ -335,7 +323,7 @@ async fn allow(
 ) -> Reply<Allowance> {
     let edits = |now: &Documents| {
         let id = tier(now, &name)?;
-        let mut allowance = Allowance::load(now, id);
+        let mut allowance = Allowance::load(now, id)?;
         allowance.locked = request.locked.unwrap_or(allowance.locked);
         allowance.expiry = request.expiry.unwrap_or(allowance.expiry);
         Ok(vec![allowance.edit(id)])
@@ -348,16 +336,16 @@ async fn watermarks(cluster: Cluster) -> Reply<model::Watermarks> {
     let view = timeout(FACTS_TIMEOUT, cluster.view()).await??;
     let reports = timeout(FACTS_TIMEOUT, cluster.metadata.drive_reports()).await??;
     let documents = cluster.documents().await?;
-    let marks = Watermarks::load(&documents);
+    let marks = Watermarks::load(&documents)?;
     let state = match (marks, Shortage::load(&documents)) {
-        (None, _) => "off",
-        (_, None) => "idle",
-        (_, Some(shortage)) if shortage.blocked => "blocked",
-        _ => "spilling",
+        (None, _) => SpillState::Off,
+        (_, None) => SpillState::Idle,
+        (_, Some(shortage)) if shortage.blocked => SpillState::Blocked,
+        _ => SpillState::Spilling,
     };
     let may_spill = |id| {
-        let policy = Policy::load(&documents, id).unwrap_or_default();
-        policy.rules.values().any(|rule| rule.spill)
+        let policy = Policy::load(&documents, id);
+        policy.is_ok_and(|policy| policy.rules.values().any(|rule| rule.spill))
     };
     let mut warnings = Vec::new();
     if marks.is_some_and(|marks| marks.tier.is_none())
@@ -379,7 +367,7 @@ async fn watermarks(cluster: Cluster) -> Reply<model::Watermarks> {
         low: marks.map(|marks| marks.low),
         to: tier.map(|id| remote_name(&documents, id)),
         fill_percent: Fill::of(&view, &reports).map(Fill::percent),
-        state: state.to_owned(),
+        state,
         warnings,
     }))
 }

@@ -6,8 +6,9 @@ use enfilade_host::os::FILES_MIN;
 use enfilade_placement::units::ByteSize;
 
 use super::Findings;
-use crate::model::doctor::Severity::{Failure, Warning};
 use crate::model::doctor::{FolderReport, HostReport};
+use crate::model::health::Severity::{Failure, Warning};
+use crate::status::codes;
 
 /// The first kernel whose `syncfs` reports errors, which grouped syncs rely on.
 const KERNEL_MIN: (u32, u32) = (5, 17);
@@ -22,7 +23,7 @@ pub fn host(findings: &mut Findings, name: &str, host: &HostReport) {
     let Some(folders) = &host.folders else {
         let problem = "a file system did not respond in time, so no folder was checked";
         let advice = "look for a hung device or mount in the kernel log (`dmesg`)";
-        return findings.add((Failure, "devices"), name, problem, advice);
+        return findings.add((Failure, codes::FOLDER_UNSUITABLE), name, problem, advice);
     };
     for one in folders {
         folder(findings, &place(name, one), one);
@@ -48,7 +49,7 @@ pub fn devices<'a>(
             let problem = format!("{count} drives share device {device}, and fail together");
             let advice = "give each drive a device of its own; remove a drive that holds data \
                           with `enfilade drive drain`";
-            findings.add((Warning, "devices"), drive, problem, advice);
+            findings.add((Warning, codes::SHARED_HARDWARE), drive, problem, advice);
         }
     }
 }
@@ -64,13 +65,13 @@ fn kernel(findings: &mut Findings, name: &str, host: &HostReport) {
         let (kernel, (major, minor)) = (&host.kernel, KERNEL_MIN);
         let problem = format!("Linux {kernel} cannot sync files in groups, which slows writes");
         let advice = format!("upgrade to Linux {major}.{minor} or later");
-        findings.add((Warning, "kernel"), name, problem, advice);
+        findings.add((Warning, codes::KERNEL_UNSUITABLE), name, problem, advice);
     }
     if host.io_uring_disabled {
         let problem = "io_uring is disabled, so large reads use blocking threads";
         let advice = "run `sysctl kernel.io_uring_disabled=0`, persist it in /etc/sysctl.d, and \
                       restart the node";
-        findings.add((Warning, "kernel"), name, problem, advice);
+        findings.add((Warning, codes::KERNEL_UNSUITABLE), name, problem, advice);
     }
 }
 
@@ -89,7 +90,7 @@ fn limits(findings: &mut Findings, name: &str, host: &HostReport) {
             "set LimitNOFILE={wanted} in the node's systemd unit, or run `ulimit -n {wanted}` \
              before starting it"
         );
-        findings.add((severity, "limits"), name, problem, advice);
+        findings.add((severity, codes::LIMIT_LOW), name, problem, advice);
     }
     let [memory, needed, assumed] =
         [host.memory, host.memory_needed, host.memory_assumed].map(ByteSize::bytes);
@@ -97,18 +98,18 @@ fn limits(findings: &mut Findings, name: &str, host: &HostReport) {
         let problem = format!("{memory} of memory is available, but the node may use {needed}");
         let advice = "add memory, raise the limit of the control group (MemoryMax=), or lower \
                       the limits that `enfilade memory` lists";
-        findings.add((Warning, "limits"), name, problem, advice);
+        findings.add((Warning, codes::LIMIT_LOW), name, problem, advice);
     }
     if memory < assumed {
         let problem = format!("the budgets assume {assumed} of memory, but {memory} is available");
         let advice = "lower or remove `memory` under [limits], and restart the node";
-        findings.add((Warning, "limits"), name, problem, advice);
+        findings.add((Warning, codes::LIMIT_LOW), name, problem, advice);
     }
 }
 
 fn folder(findings: &mut Findings, place: &str, folder: &FolderReport) {
     let mut add = |severity, problem: &str, advice: &str| {
-        findings.add((severity, "devices"), place, problem, advice);
+        findings.add((severity, codes::FOLDER_UNSUITABLE), place, problem, advice);
     };
     if let Some(error) = &folder.error {
         let problem = format!("the folder cannot be examined: {error}");

@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use super::health::Finding;
+
 /// The results of `enfilade doctor`.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 pub struct Diagnosis {
@@ -14,29 +16,6 @@ pub struct Diagnosis {
     pub examined: Vec<String>,
     /// The problems, failures first.
     pub findings: Vec<Finding>,
-}
-
-/// A problem and its remedy.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct Finding {
-    pub severity: Severity,
-    /// `nodes`, `ports`, `clocks`, `kernel`, `devices`, `limits`, `policies`, `rules` or `keys`.
-    pub check: String,
-    pub problem: String,
-    /// The enclosures, hosts or folders that have the problem.
-    pub subjects: Vec<String>,
-    /// The change that solves the problem.
-    pub advice: String,
-}
-
-/// The weight of a finding.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
-#[serde(rename_all = "lowercase")]
-pub enum Severity {
-    /// Something does not work, or will lose data.
-    Failure,
-    /// The cluster works, but is slower or less safe than it should be.
-    Warning,
 }
 
 /// A host, as one process sees it.

@@ -1,17 +1,15 @@
-//! The findings of the status. Its `healthy` and `clients` derive from them.
+//! The findings of `status` and `doctor`. The status derives `healthy` and `clients` from them.
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use utoipa::ToSchema;
 
-use super::doctor::Severity;
-
 /// A fault, or a condition that needs attention.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct HealthFinding {
+pub struct Finding {
     /// The kind of problem, such as `enclosure_down`. Later releases may add codes.
     pub code: String,
-    /// A failure makes the cluster unhealthy.
+    /// A failure makes the cluster unhealthy, or fails `doctor`.
     pub severity: Severity,
     /// `cluster`, or a part such as `enclosure 3`, `drive UUID` or `tier COLD`.
     pub subject: String,
@@ -21,18 +19,30 @@ pub struct HealthFinding {
     pub impact: String,
     /// The command to run next.
     pub command: String,
+    /// The change that solves the problem, if `doctor` knows one.
+    pub advice: Option<String>,
     /// The subject of the finding that this one follows from.
     pub cause: Option<String>,
     /// The continuation of `problem`, which can name objects. It needs admin:Write.
     pub detail: Option<String>,
 }
 
-impl HealthFinding {
+impl Finding {
     /// The problem with its detail.
     pub fn text(&self) -> String {
         let detail = self.detail.as_deref().unwrap_or_default();
         format!("{}{detail}", self.problem)
     }
+}
+
+/// The weight of a finding.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum Severity {
+    /// Something does not work, or will lose data.
+    Failure,
+    /// The cluster works, but is slower or less safe than it should be.
+    Warning,
 }
 
 /// The share of requests that can succeed. The worst is the greatest.

@@ -4,6 +4,8 @@ use enfilade_crypto::KeyId;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use crate::model::states::KeyState;
+
 /// The master keys of the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 pub struct KeyringStatus {
@@ -27,8 +29,7 @@ pub struct KeyStatus {
     pub id: KeyId,
     /// 1 for the first key; each rotation adds 1.
     pub generation: u32,
-    /// `pending`, `active` or `retired`. A retired key only decrypts.
-    pub state: String,
+    pub state: KeyState,
     /// The enclosure that generated it; unknown if it was recovered from a file.
     pub creator: Option<u32>,
     /// Running enclosures that store it.

@@ -3,6 +3,9 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use crate::model::states::DeviceRoom;
+use crate::model::states::RoleKind;
+
 /// The device of a metadata service (PROTOCOLS 8).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct MetaDevice {
@@ -17,9 +20,7 @@ pub struct MetaDevice {
     pub reserve: u64,
     /// The bytes of the reserve that are allocated.
     pub reserved: u64,
-    /// `ample`; `tight`, from 85 %: small objects go to the drives; `full`, from 90 %: writes are
-    /// refused.
-    pub room: String,
+    pub room: DeviceRoom,
     /// The reason why the process's replicas have stopped; empty while they run.
     pub failure: String,
 }
@@ -48,8 +49,7 @@ pub struct Upgrade {
 /// The newest level that the process of a role supports.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct RoleLevel {
-    /// `meta`, `node` or `gateway`.
-    pub role: String,
+    pub role: RoleKind,
     /// The enclosure id, or the id that a gateway chose at startup.
     pub id: String,
     pub newest: u32,

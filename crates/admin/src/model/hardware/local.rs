@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::model::doctor::Examination;
+use crate::model::states::Port;
 
 /// The space of a drive, an enclosure or the cluster, in bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
@@ -41,8 +42,7 @@ impl std::iter::Sum for Space {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct UnreachablePort {
     pub enclosure: u32,
-    /// `data` or `metadata`; in an examination, also `admin`.
-    pub port: String,
+    pub port: Port,
     /// The address, `host:port`.
     pub address: String,
     /// The enclosure that tried to connect; `null` for the responding process.

@@ -5,6 +5,8 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::model::inline::InlineDays;
+use crate::model::states::MoveReason;
+use crate::model::states::MoveStage;
 
 /// The progress of shard moves.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
@@ -106,10 +108,8 @@ pub struct Move {
     pub from: Option<String>,
     /// The target drive.
     pub to: String,
-    /// `repair`, `drain`, `spread`, `rebalance`.
-    pub reason: String,
-    /// `make`, or `check`: moved, and being checked for deleted objects.
-    pub stage: String,
+    pub reason: MoveReason,
+    pub stage: MoveStage,
 }
 
 /// A drive or an enclosure that is draining.

@@ -4,6 +4,10 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::model::jobs::Job;
+use crate::model::states::CopyKind;
+use crate::model::states::CopyStatus;
+use crate::model::states::ObjectState;
+use crate::model::states::SpillState;
 
 /// The name of the cluster's own copy in a list of copies.
 pub(crate) const LOCAL: &str = "local";
@@ -107,8 +111,7 @@ pub struct Watermarks {
     pub to: Option<String>,
     /// The used share of the drives; `null` until they have reported.
     pub fill_percent: Option<f64>,
-    /// `off`, `idle`, `spilling` or `blocked`.
-    pub state: String,
+    pub state: SpillState,
     pub warnings: Vec<String>,
 }
 
@@ -132,8 +135,7 @@ pub struct ObjectCopies {
     pub modified: String,
     /// The last recorded read.
     pub accessed: Option<String>,
-    /// `resident`, `premigrated`, `migrated`, `restoring`, `restored` or `importing`.
-    pub state: String,
+    pub state: ObjectState,
     pub restored_until: Option<String>,
     /// Whether only archives hold its data, so that a read needs a restore.
     pub offline: bool,
@@ -151,10 +153,8 @@ pub struct ObjectCopies {
 pub struct ObjectCopy {
     /// `local`, or the name of a tier or remote bucket.
     pub place: String,
-    /// `local`, `tier`, `source` or `replica`.
-    pub kind: String,
-    /// `stored`, `pending`, `verified`, `damaged`, `completed` or `failed`.
-    pub state: String,
+    pub kind: CopyKind,
+    pub state: CopyStatus,
     pub since: Option<String>,
     /// The layout of the local copy, or the URL of a remote one.
     pub location: String,

@@ -1,6 +1,6 @@
 //! Space, shared hardware and drives that their node does not report.
 
-use enfilade_meta::api::heartbeat::DriveBeat;
+use enfilade_meta::api::heartbeat::DriveHeartbeat;
 use enfilade_meta::api::moves::Subject;
 
 use super::*;
@@ -14,9 +14,9 @@ fn placed(used: u64, machine: impl Fn(u32) -> u32) -> Facts {
     let mut facts = facts();
     for id in 1..=6 {
         let drive = drive(id).id;
-        let beat = DriveBeat {
+        let beat = DriveHeartbeat {
             logs: used,
-            ..DriveBeat::new(drive, DriveState::Healthy, 1024 * MIB, used)
+            ..DriveHeartbeat::new(drive, DriveState::Healthy, 1024 * MIB, used)
         };
         report(&mut facts, id, beat);
         let inspection = &mut facts.inspection;
@@ -176,7 +176,7 @@ fn a_drive_that_its_node_does_not_report_is_not_healthy() {
     );
     let listed = &crate::status::drives::list(&facts, &[])[5];
     assert_eq!(
-        (listed.state.as_str(), listed.present),
+        (listed.state.to_string().as_str(), listed.present),
         ("unreported", false)
     );
 }

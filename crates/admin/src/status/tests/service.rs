@@ -7,7 +7,8 @@ use super::*;
 use crate::api::hardware::stops;
 use crate::doctor::judge;
 use crate::hardware::tests::documents;
-use crate::model::doctor::Severity;
+use crate::model::health::Severity;
+use crate::model::states::Port;
 
 /// The facts with a serial number for each drive, and these warning bits on the first.
 fn with_devices(bits: u8) -> Facts {
@@ -32,7 +33,7 @@ fn failures(facts: &Facts) -> Vec<String> {
     let findings = judge::cluster(&[], &drives, &status).findings.into_iter();
     let failures = findings.filter(|one| one.severity == Severity::Failure);
     failures
-        .map(|one| format!("{}: {}", one.subjects[0], one.problem))
+        .map(|one| format!("{}: {}", one.subject, one.problem))
         .collect()
 }
 
@@ -115,7 +116,7 @@ fn enclosures_may_stop_while_reads_writes_and_quorums_remain() {
         .unreachable
         .push(model::UnreachablePort {
             enclosure: 6,
-            port: "data".to_owned(),
+            port: Port::Data,
             address: "host:2".to_owned(),
             from: None,
             error: "refused".to_owned(),
@@ -155,7 +156,7 @@ fn corrupt_fragments_of_one_stripe_add_up_with_absent_members() {
         };
         facts.ledger = (0..).zip(ranges).map(row).collect();
         let status = build(&facts, &[]);
-        let (all, left) = (status.volumes, status.tolerance_left.unwrap().m);
+        let (all, left) = (&status.volumes, status.tolerance_left.as_ref().unwrap().m);
         let found = (all.unreadable, all.partly_unreadable, all.in_doubt, left);
         assert_eq!(found, expected, "{absent} {:?}", facts.ledger);
         let gathered = with_volume(&facts, &[]);

@@ -7,6 +7,7 @@ pub(crate) mod request;
 
 use bytes::Bytes;
 use enfilade_iam::Caller;
+use enfilade_meta::api::document::TypedDocument;
 use enfilade_meta::api::document::{DocumentEdit, DocumentKey};
 use enfilade_meta::api::extension::{
     Acl, Amendment, Extension, Grant, Grantee, OwnedBy, Permission,
@@ -28,7 +29,6 @@ use crate::front::s3::bucket::owner;
 use crate::front::s3::bucket::ownership::Ownership;
 use crate::front::s3::bucket::public_access::PublicAccessBlock;
 use crate::front::s3::{Backend, errors};
-use crate::store::config::BucketConfig;
 use crate::store::owner::account_of;
 
 /// The ACL of a bucket. Stored as JSON.
@@ -38,7 +38,7 @@ pub(crate) struct BucketAcl {
     pub(crate) grants: Vec<Grant>,
 }
 
-impl BucketConfig for BucketAcl {
+impl TypedDocument for BucketAcl {
     const KIND: &'static str = "acl";
 
     fn parse(body: &[u8]) -> Result<Self, String> {

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use enfilade_meta::api::command::Versioning;
 use enfilade_meta::api::document::OBJECT_LOCK;
+use enfilade_meta::api::document::TypedDocument;
 use enfilade_meta::api::extension::Grant;
 use enfilade_meta::api::root::{Bucket, RootCommand, RootRefusal};
 use s3s::dto::{CreateBucketInput, CreateBucketOutput};
@@ -15,7 +16,6 @@ use crate::front::s3::bucket::CLASSIC;
 use crate::front::s3::bucket::ownership::{self, Ownership};
 use crate::front::s3::tagging::{self, BucketTags};
 use crate::front::s3::{Backend, errors};
-use crate::store::config::BucketConfig;
 use crate::store::owner::{account_of, stored_owner};
 use crate::store::quota::creator_document;
 use crate::store::rules::lock::enabled_document;

@@ -1,6 +1,7 @@
 //! Turns the configurations of an import's source into the documents that S3 requests would store.
 
 use bytes::Bytes;
+use enfilade_meta::api::document::TypedDocument;
 use enfilade_meta::api::document::{BODY_MAX, Documents};
 use enfilade_remote::s3::S3Client;
 use futures::future::BoxFuture;
@@ -10,7 +11,6 @@ use super::public_access::PublicAccessBlock;
 use crate::front::s3::cors::rules::Rules;
 use crate::front::s3::tagging::BucketTags;
 use crate::jobs::JobError;
-use crate::store::config::BucketConfig;
 use crate::store::quota::Quota;
 use crate::store::remotes::{self, RemoteKind};
 use crate::store::rules::lifecycle::{self, Lifecycle, MINIMUM_SIZES, parse};
@@ -133,7 +133,7 @@ impl Translator<'_> {
     }
 
     fn keeps_transition(&mut self, rule: &str, tier: &str) -> bool {
-        let remote = remotes::by_name(self.documents, tier);
+        let remote = remotes::by_name(self.documents, tier).ok().flatten();
         let exists = remote.is_some_and(|it| it.kind == RemoteKind::Tier && !it.removing);
         if !exists {
             self.lose(format_args!(
@@ -145,7 +145,7 @@ impl Translator<'_> {
     }
 }
 
-fn checked<T: BucketConfig>(body: Bytes) -> Translated {
+fn checked<T: TypedDocument>(body: Bytes) -> Translated {
     T::parse(&body).map(|_| Some(body))
 }
 

@@ -1,6 +1,7 @@
 //! Ownership controls: who owns new objects, and whether ACLs apply.
 
 use bytes::Bytes;
+use enfilade_meta::api::document::TypedDocument;
 use enfilade_meta::api::extension::Grant;
 use enfilade_meta::api::root::Bucket;
 use http::StatusCode;
@@ -15,7 +16,6 @@ use s3s::{S3Response, S3Result};
 use crate::front::request::RequestContext;
 use crate::front::s3::acl::{self, BucketAcl};
 use crate::front::s3::{Backend, errors};
-use crate::store::config::BucketConfig;
 use crate::store::owner::account_of;
 use crate::store::text::xml::Element;
 
@@ -34,7 +34,7 @@ pub(crate) enum Ownership {
     BucketOwnerEnforced,
 }
 
-impl BucketConfig for Ownership {
+impl TypedDocument for Ownership {
     const KIND: &'static str = "ownership";
 
     fn parse(body: &[u8]) -> Result<Self, String> {

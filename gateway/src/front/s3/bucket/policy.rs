@@ -2,6 +2,7 @@
 
 use enfilade_iam::policy::Place;
 use enfilade_iam::{Policy, PolicyKind};
+use enfilade_meta::api::document::TypedDocument;
 use s3s::dto::{
     DeleteBucketPolicyInput, DeleteBucketPolicyOutput, GetBucketPolicyInput, GetBucketPolicyOutput,
     GetBucketPolicyStatusInput, GetBucketPolicyStatusOutput, PolicyStatus, PutBucketPolicyInput,
@@ -13,7 +14,6 @@ use crate::front::request::RequestContext;
 use crate::front::s3::acl::{self, BucketAcl};
 use crate::front::s3::bucket::public_access::PublicAccessBlock;
 use crate::front::s3::{Backend, errors};
-use crate::store::config::BucketConfig;
 
 /// The longest policy, as in S3.
 const LEN_MAX: usize = 20 << 10;
@@ -26,7 +26,7 @@ pub(crate) struct BucketPolicy {
     pub(crate) is_public: bool,
 }
 
-impl BucketConfig for BucketPolicy {
+impl TypedDocument for BucketPolicy {
     const KIND: &'static str = "policy";
 
     fn parse(body: &[u8]) -> Result<Self, String> {

@@ -1,5 +1,6 @@
 //! The public access block of a bucket.
 
+use enfilade_meta::api::document::TypedDocument;
 use enfilade_meta::api::root::Bucket;
 use http::StatusCode;
 use s3s::dto::{
@@ -11,7 +12,6 @@ use s3s::{S3Response, S3Result};
 
 use crate::front::request::RequestContext;
 use crate::front::s3::{Backend, errors};
-use crate::store::config::BucketConfig;
 use crate::store::text::xml::Element;
 
 /// The settings that keep a bucket from being public. Stored as the XML of the request.
@@ -27,7 +27,7 @@ pub(crate) struct PublicAccessBlock {
     pub(crate) restrict_public_buckets: bool,
 }
 
-impl BucketConfig for PublicAccessBlock {
+impl TypedDocument for PublicAccessBlock {
     const KIND: &'static str = "public-access-block";
 
     fn parse(body: &[u8]) -> Result<Self, String> {

@@ -1,11 +1,11 @@
 //! The CORS configuration of a bucket.
 
+use enfilade_meta::api::document::TypedDocument;
 use http::HeaderName;
 use s3s::S3Result;
 use s3s::xml::{SerResult, Serializer};
 
 use crate::front::s3::Document;
-use crate::store::config::BucketConfig;
 use crate::store::text::Code;
 use crate::store::text::xml::Element;
 
@@ -32,7 +32,7 @@ pub(super) struct Rule {
     pub(super) max_age_s: Option<u64>,
 }
 
-impl BucketConfig for Rules {
+impl TypedDocument for Rules {
     const KIND: &'static str = "cors";
 
     fn parse(body: &[u8]) -> Result<Self, String> {

@@ -12,6 +12,7 @@ use s3s::{S3ErrorCode, S3Result};
 
 use super::conditions::timestamp;
 use crate::front::s3::{Backend, errors};
+use crate::store::StoreError;
 use crate::store::class::{self, ClassError, Storage};
 use crate::store::remotes::RemoteKind;
 use crate::store::tier;
@@ -48,6 +49,9 @@ pub(crate) async fn writable(
     }
     backend.root().await?;
     resolve().map_err(|cause| {
+        if let ClassError::Unreadable(error) = cause {
+            return StoreError::from(error).into();
+        }
         if matches!(cause, ClassError::Unknown(_)) && !has_classes(backend) {
             let text = "This cluster has no storage class other than STANDARD. An administrator \
                         adds classes with `enfilade class add`";

@@ -30,6 +30,7 @@ use crate::front::s3::checksum::{self, scope_type, set_checksum};
 use crate::front::s3::multipart::parts::OpenPart;
 use crate::front::s3::sse::{Cipher, Mode};
 use crate::front::s3::{Backend, errors, tagging};
+use crate::store::StoreError;
 use crate::store::quota::{self, Addition};
 use crate::store::text::tags;
 use crate::store::{AMENDMENTS_MAX, class};
@@ -149,7 +150,8 @@ impl<'a> CopyRequest<'a> {
             return self.amend(record, properties).await;
         }
         if onto_itself && !self.names_class() {
-            properties.storage = class::of_rewrite(backend, bucket, record.extensions());
+            properties.storage = class::of_rewrite(backend, bucket, record.extensions())
+                .map_err(StoreError::from)?;
         }
         // As in S3, a copy inherits the checksum algorithm of its source. The default is left to
         // the destination, which has none with SSE-C.

@@ -1,6 +1,7 @@
 //! A bucket's default encryption: `GetBucketEncryption`, `PutBucketEncryption` and
 //! `DeleteBucketEncryption`.
 
+use enfilade_meta::api::document::TypedDocument;
 use http::StatusCode;
 use s3s::dto::{
     DeleteBucketEncryptionInput, DeleteBucketEncryptionOutput, GetBucketEncryptionInput,
@@ -10,7 +11,6 @@ use s3s::{S3Response, S3Result};
 
 use crate::front::request::RequestContext;
 use crate::front::s3::{Backend, Document, errors};
-use crate::store::config::BucketConfig;
 use crate::store::rules::encryption::DefaultEncryption;
 
 pub(crate) async fn get(

@@ -5,6 +5,7 @@ pub(crate) mod parse;
 pub(crate) mod rule;
 
 use enfilade_meta::api::class::STANDARD;
+use enfilade_meta::api::document::TypedDocument;
 use enfilade_meta::api::document::{DocumentKey, Documents, Scope};
 use enfilade_meta::api::extension::StoredClass;
 use enfilade_meta::api::record::ObjectRecord;
@@ -14,7 +15,6 @@ use enfilade_placement::BucketId;
 
 use self::rule::Rule;
 use super::tiering::is_resident;
-use crate::store::config::BucketConfig;
 use crate::store::remotes::RemoteKind;
 use crate::store::text::xml::Element;
 use crate::store::{Store, class};
@@ -37,7 +37,7 @@ pub(crate) struct Lifecycle {
     pub(crate) minimum_size: &'static str,
 }
 
-impl BucketConfig for Lifecycle {
+impl TypedDocument for Lifecycle {
     const KIND: &'static str = KIND;
 
     fn parse(body: &[u8]) -> Result<Self, String> {
@@ -103,21 +103,14 @@ pub(crate) fn transitions(
     bucket: BucketId,
     wanted: impl Fn(&str) -> bool,
 ) -> bool {
-    let document = documents.get(&DocumentKey::bucket(bucket, KIND));
-    let lifecycle = document.and_then(|it| Lifecycle::parse(&it.body).ok());
+    let lifecycle = documents.read_of::<Lifecycle>(bucket).ok().flatten();
     lifecycle.is_some_and(|it| it.storage_classes().any(wanted))
 }
 
-/// A bucket whose lifecycle rules transition objects to the tier or class with this name.
+/// A bucket whose lifecycle rules transition objects to the tier or class with this name, or are
+/// unreadable.
 pub fn transitions_to(documents: &Documents, name: &str) -> Option<BucketId> {
-    documents
-        .iter()
-        .find_map(|(key, document)| match key.scope {
-            Scope::Bucket(bucket) if key.kind == KIND => {
-                let lifecycle = Lifecycle::parse(&document.body).ok()?;
-                let found = lifecycle.storage_classes().any(|class| class == name);
-                found.then_some(bucket)
-            }
-            _ => None,
-        })
+    let names = |rules: Lifecycle| rules.storage_classes().any(|class| class == name);
+    let mut all = documents.list_of_buckets();
+    all.find_map(|(bucket, read)| read.map_or(true, names).then_some(bucket))
 }

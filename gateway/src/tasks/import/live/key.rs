@@ -252,7 +252,11 @@ impl<'a> Key<'a> {
         let Pass { task, source, .. } = self.pass;
         task.pace(0).await;
         let class = match &self.pass.bucket {
-            Some(bucket) => class::of_bucket(task.store(), bucket).class,
+            Some(bucket) => {
+                class::of_bucket(task.store(), bucket)
+                    .map_err(JobError::from)?
+                    .class
+            }
             None => StoredClass::standard(),
         };
         let mut own = Vec::new();

@@ -10,6 +10,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use enfilade_meta::api::MetadataClient;
+use enfilade_meta::api::document::Unreadable;
+use enfilade_meta::api::document::from_json;
 use enfilade_meta::api::document::{DocumentEdit, DocumentKey, Documents};
 use enfilade_meta::api::record::VersionKind;
 use enfilade_meta::api::residency::RemoteId;
@@ -17,6 +19,7 @@ use enfilade_meta::api::work::JobId;
 use enfilade_meta::bugs::Bug;
 use enfilade_meta::client::documents::DocumentCache;
 use enfilade_meta::env::Env;
+use enfilade_meta::typed_document;
 use enfilade_placement::BucketId;
 use serde::{Deserialize, Serialize};
 
@@ -30,13 +33,15 @@ use crate::store::text::version_text;
 
 /// The body of a bucket's [`LIVE_IMPORT`] document. The cut-over keeps it.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-struct Record {
+pub(crate) struct Record {
     source: RemoteId,
     /// As [`LiveImport::is_settled`].
     settled: bool,
     /// The source's server, from the cut-over on, after which the remote may be removed.
     endpoint: Option<String>,
 }
+
+typed_document!(Record, LIVE_IMPORT, from_json);
 
 impl Record {
     const fn new(source: RemoteId, settled: bool) -> Self {
@@ -78,23 +83,24 @@ pub struct LiveImport {
 
 impl LiveImport {
     /// `None` for a bucket that no live import has created.
-    pub fn of(documents: &Documents, bucket: BucketId) -> Option<Self> {
-        let document = documents.get(&DocumentKey::bucket(bucket, LIVE_IMPORT))?;
-        let record: Record = serde_json::from_slice(&document.body).ok()?;
+    pub fn of(documents: &Documents, bucket: BucketId) -> Result<Option<Self>, Unreadable> {
+        let Some(record) = documents.read_of::<Record>(bucket)? else {
+            return Ok(None);
+        };
         let pass = jobs::unfinished(documents).into_iter().find(|(_, spec)| {
             matches!(spec, JobSpec::CatchUp { .. })
                 && spec.bucket() == Some(bucket)
                 && !spec.is_dry_run()
         });
         let current = || remotes::by_id(documents, record.source)?.endpoint.endpoint;
-        Some(Self {
+        Ok(Some(Self {
             source: record.source,
             endpoint: record.endpoint.clone().or_else(current),
             is_settled: record.settled,
             is_cut_over: (documents.get(&DocumentKey::bucket(bucket, READ_ONLY))).is_none(),
             pass: pass.map(|(id, _)| id),
-            revision: document.revision,
-        })
+            revision: documents.revision_of(&DocumentKey::bucket(bucket, LIVE_IMPORT)),
+        }))
     }
 
     fn busy(&self) -> Option<String> {
@@ -140,7 +146,7 @@ pub async fn start_pass(
     if let Some(bucket) = bucket {
         let refuse =
             |cause: &str| JobError::Failed(format!("cannot import bucket {name}: {cause}"));
-        let import = LiveImport::of(&*documents.refresh().await?, bucket);
+        let import = LiveImport::of(&*documents.refresh().await?, bucket)?;
         let import =
             import.ok_or_else(|| refuse("it already exists; delete it, or leave it out"))?;
         if import.is_cut_over {
@@ -191,7 +197,7 @@ pub async fn cut_over(
     proof: CutOver,
 ) -> Result<(), JobError> {
     let refuse = |cause: &str| JobError::Failed(format!("cannot cut bucket {name} over: {cause}"));
-    let import = LiveImport::of(&*documents.refresh().await?, bucket);
+    let import = LiveImport::of(&*documents.refresh().await?, bucket)?;
     let import = import.ok_or_else(|| refuse("`enfilade import` did not create it"))?;
     if import.is_cut_over {
         return Ok(());

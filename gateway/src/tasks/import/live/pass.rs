@@ -108,7 +108,7 @@ impl Handler for CatchUp {
         let (mut bucket, mut revision) = (None, 0);
         if let Some(id) = self.bucket {
             bucket = root.buckets.values().find(|one| one.id == id).cloned();
-            let import = LiveImport::of(&store.view.documents(), id);
+            let import = LiveImport::of(&store.view.documents(), id)?;
             let import = import.filter(|import| bucket.is_some() && !import.is_cut_over);
             let ended = || JobError::Failed("the bucket was cut over or deleted".to_owned());
             revision = import.ok_or_else(ended)?.revision;

@@ -148,7 +148,7 @@ impl Follower<'_> {
         // The metadata has the last word on a version that it describes on another tier, and after
         // it was set back on purpose.
         if (self.other_copies(record)).any(|copy| store.remotes.owns(copy.remote))
-            || undone::until_ms(store, &manifest.name).is_some()
+            || undone::until_ms(store, &manifest.name)?.is_some()
         {
             return Ok(plan);
         }

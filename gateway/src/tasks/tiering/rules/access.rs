@@ -44,7 +44,8 @@ impl AccessRecorder {
     /// Records a read in the background, if a rule or the watermarks depend on it.
     pub(crate) fn on_read(&self, store: &Store, bucket: &Bucket, key: &str, record: &ObjectRecord) {
         let documents = store.view.documents();
-        let marks = Watermarks::load(&documents);
+        // Nothing spills under unreadable watermarks.
+        let marks = Watermarks::load(&documents).ok().flatten();
         let policy = store.config::<Policy>(bucket).ok().flatten();
         if policy.is_none() && marks.is_none() || store.view.root().is_recovering() {
             return;

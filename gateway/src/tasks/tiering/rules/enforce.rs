@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use enfilade_meta::api::document::TypedDocument as _;
 use enfilade_meta::api::key::{ObjectKey, RowPrefix};
 use enfilade_meta::api::record::ObjectRecord;
 use enfilade_meta::api::residency::{CopyState, Restore};
@@ -15,7 +16,6 @@ use super::{buckets, nas, objection, policy_of, staging};
 use crate::jobs::{self, Handler, JobError, JobSpec, TaskContext};
 use crate::path::watermarks::{Shortage, Watermarks};
 use crate::store::class;
-use crate::store::config::BucketConfig as _;
 use crate::store::rules::day;
 use crate::store::rules::tiering::Policy;
 use crate::tasks::reencode;
@@ -124,7 +124,7 @@ impl Handler for SpillPass {
     async fn run(&self, task: &TaskContext) -> Result<(), JobError> {
         let documents = task.store().view.documents();
         let cutoff = Shortage::load(&documents).and_then(|shortage| shortage.colder_than_ms);
-        let (Some(marks), Some(cutoff)) = (Watermarks::load(&documents), cutoff) else {
+        let (Some(marks), Some(cutoff)) = (Watermarks::load(&documents)?, cutoff) else {
             return Ok(());
         };
         let decide = |policy: &Policy, key: &str, record: &ObjectRecord, _: Calendar| {

@@ -61,7 +61,8 @@ pub(crate) fn requirement(
 
 /// Describes a rule or watermark that names a tier, and so prevents its removal.
 pub fn refers_to(documents: &Documents, tier: RemoteId) -> Option<String> {
-    if Watermarks::load(documents).is_some_and(|marks| marks.tier == Some(tier)) {
+    let names = |marks: Watermarks| marks.tier == Some(tier);
+    if Watermarks::load(documents).map_or(true, |marks| marks.is_some_and(names)) {
         return Some("the watermarks (see `enfilade tier watermarks`)".to_owned());
     }
     documents.iter().find_map(|(key, _)| {

@@ -5,13 +5,13 @@
 
 use std::collections::BTreeSet;
 
+use enfilade_meta::api::document::TypedDocument as _;
 use enfilade_meta::api::document::{DocumentEdit, DocumentKey};
 use enfilade_meta::api::record::ObjectRecord;
 use enfilade_meta::api::residency::{CopyState, RemoteId};
 use enfilade_meta::api::root::{Bucket, RootCommand};
 
 use crate::jobs::{self, JobError, JobSpec};
-use crate::store::config::BucketConfig as _;
 use crate::store::nas::{self, DataTiers};
 use crate::store::{AMENDMENTS_MAX, Store};
 
@@ -74,16 +74,14 @@ async fn change(
     let key = DocumentKey::bucket(bucket.id, DataTiers::KIND);
     for _ in 0..AMENDMENTS_MAX {
         let documents = store.view.documents();
-        let stored = documents.get(&key);
-        let old = stored.map(|it| DataTiers::parse(&it.body)).transpose();
-        let old = old.map_err(JobError::Failed)?.unwrap_or_default();
+        let old: DataTiers = documents.read_of(bucket.id)?.unwrap_or_default();
         let mut new = old.clone();
         apply(&mut new.0);
         if new == old {
             return Ok(());
         }
         let body = serde_json::to_vec(&new).expect("tiers are numbers");
-        let revision = stored.map_or(0, |it| it.revision);
+        let revision = documents.revision_of(&key);
         let command = RootCommand::EditDocuments {
             edits: vec![DocumentEdit::put(key.clone(), body).expecting(revision)],
             expected: None,

@@ -3,10 +3,14 @@
 //! A tier does not enforce object locks, and may announce that it will expire its objects. Either
 //! stops a migration unless the tier's [`Allowance`] accepts it. `watch` updates the findings.
 
+use enfilade_meta::api::document::TypedDocument;
+use enfilade_meta::api::document::Unreadable;
+use enfilade_meta::api::document::from_json;
 use enfilade_meta::api::document::{DocumentEdit, DocumentKey, Documents};
 use enfilade_meta::api::record::ObjectRecord;
 use enfilade_meta::api::residency::RemoteId;
 use enfilade_meta::api::root::RootCommand;
+use enfilade_meta::typed_document;
 use enfilade_remote::Expiry;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -36,10 +40,12 @@ pub struct Allowance {
     pub expiry: bool,
 }
 
+typed_document!(Allowance, ALLOWANCE, from_json);
+
 impl Allowance {
     /// The allowance of a tier. By default it accepts nothing.
-    pub fn load(documents: &Documents, tier: RemoteId) -> Self {
-        load(documents, ALLOWANCE, tier).unwrap_or_default()
+    pub fn load(documents: &Documents, tier: RemoteId) -> Result<Self, Unreadable> {
+        Ok(documents.read_at(key(ALLOWANCE, tier))?.unwrap_or_default())
     }
 
     /// The edit that stores it.
@@ -55,6 +61,8 @@ pub(super) struct MigratedLocks {
     /// The names of the first few buckets that hold them.
     pub(super) buckets: Vec<String>,
 }
+
+typed_document!(MigratedLocks, MIGRATED_LOCKS, from_json);
 
 /// Whether a version is under retention or a legal hold.
 pub(super) fn is_locked(record: &ObjectRecord, now_ms: u64) -> bool {
@@ -82,15 +90,15 @@ pub(crate) fn objection(
     now_ms: u64,
 ) -> Option<String> {
     let documents = store.view.documents();
-    let allowance = || Allowance::load(&documents, tier);
-    if is_locked(record, now_ms) && !allowance().locked {
+    let allows = |risk: fn(Allowance) -> bool| Allowance::load(&documents, tier).is_ok_and(risk);
+    if is_locked(record, now_ms) && !allows(|it| it.locked) {
         let name = name_of(store, tier);
         return Some(format!(
             "under retention or a legal hold, and tier {name} does not lock its copies; override \
              with `enfilade tier allow {name} --locked`"
         ));
     }
-    if documents.get(&key(EXPIRY, tier)).is_some() && !allowance().expiry {
+    if documents.get(&key(EXPIRY, tier)).is_some() && !allows(|it| it.expiry) {
         let name = name_of(store, tier);
         return Some(format!(
             "tier {name} announces that it will expire the copy; remove its lifecycle rule, or \
@@ -116,8 +124,12 @@ pub(crate) async fn record_expiry(
 pub fn warnings(documents: &Documents) -> Vec<String> {
     let mut warnings = Vec::new();
     for tier in remotes::all(documents) {
-        let (name, allowance) = (&tier.name, Allowance::load(documents, tier.id));
-        let locks = load::<MigratedLocks>(documents, MIGRATED_LOCKS, tier.id);
+        let name = &tier.name;
+        let allowance = Allowance::load(documents, tier.id).unwrap_or_else(|error| {
+            warnings.push(error.to_string());
+            Allowance::default()
+        });
+        let locks = load::<MigratedLocks>(documents, tier.id);
         if let Some(MigratedLocks { versions, buckets }) = locks.filter(|_| !allowance.locked) {
             warnings.push(format!(
                 "tier {name} does not lock its copies, but migrated versions under retention or a \
@@ -126,7 +138,7 @@ pub fn warnings(documents: &Documents) -> Vec<String> {
                 buckets.join(", ")
             ));
         }
-        let expiry = load::<Expiry>(documents, EXPIRY, tier.id);
+        let expiry = announced_expiry(documents, tier.id);
         if let Some(Expiry { header, .. }) = expiry.filter(|_| !allowance.expiry) {
             warnings.push(format!(
                 "tier {name} announces that it will expire its objects ({header}), so nothing \
@@ -165,12 +177,18 @@ pub(super) async fn publish<T: Serialize + Sync>(
     Ok(())
 }
 
-pub(super) fn load<T: DeserializeOwned>(
-    documents: &Documents,
-    kind: &str,
-    tier: RemoteId,
-) -> Option<T> {
-    serde_json::from_slice(&documents.get(&key(kind, tier))?.body).ok()
+/// A finding about a tier. The check that publishes it replaces an unreadable one.
+pub(super) fn load<T: TypedDocument>(documents: &Documents, tier: RemoteId) -> Option<T> {
+    documents.read_at(key(T::KIND, tier)).ok().flatten()
+}
+
+struct AnnouncedExpiry(Expiry);
+
+typed_document!(AnnouncedExpiry, EXPIRY, |body| from_json(body)
+    .map(AnnouncedExpiry));
+
+pub(super) fn announced_expiry(documents: &Documents, tier: RemoteId) -> Option<Expiry> {
+    load(documents, tier).map(|AnnouncedExpiry(expiry)| expiry)
 }
 
 fn key(kind: &str, tier: RemoteId) -> DocumentKey {

@@ -1,9 +1,11 @@
 //! Submits a quick audit of each tier once per scrub period, and tells what the last one found.
 
 use enfilade_meta::api::document::Documents;
+use enfilade_meta::api::document::from_json;
 use enfilade_meta::api::level::Level;
 use enfilade_meta::api::residency::RemoteId;
 use enfilade_meta::api::root::RootView;
+use enfilade_meta::typed_document;
 use serde::{Deserialize, Serialize};
 
 use super::safeguards::{self, SCRUB};
@@ -19,6 +21,8 @@ struct Period {
     began_ms: u64,
 }
 
+typed_document!(Period, SCRUB, from_json);
+
 /// Begins a tier's next period if the current one is over, and with it a scrub. The first period
 /// has none, because the tier has just shown its copies.
 pub(super) async fn submit_if_due(store: &Store, tier: RemoteId) -> Result<(), JobError> {
@@ -29,7 +33,7 @@ pub(super) async fn submit_if_due(store: &Store, tier: RemoteId) -> Result<(), J
     let documents = store.view.documents();
     let now_ms = store.env.clock.wall_ms();
     let next = Period { began_ms: now_ms };
-    let Some(current) = safeguards::load::<Period>(&documents, SCRUB, tier) else {
+    let Some(current) = safeguards::load::<Period>(&documents, tier) else {
         return safeguards::publish(store, SCRUB, tier, Some(&next)).await;
     };
     let days = store.path.scrub_period().div_duration_f64(REAL_DAY);

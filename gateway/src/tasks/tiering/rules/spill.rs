@@ -60,7 +60,7 @@ impl Handler for Controller {
         let (mut high_since, mut other) = (clock.now(), OtherUsage::default());
         loop {
             let (began, documents) = (clock.now(), store.view.documents());
-            let Some(marks) = Watermarks::load(&documents) else {
+            let Some(marks) = Watermarks::load(&documents)? else {
                 return Ok(());
             };
             let Some(mut pressure) = Pressure::measure(store, marks).await? else {
@@ -90,7 +90,7 @@ async fn publish(store: &Store, marks: Watermarks, next: Option<Shortage>) -> Re
     let documents = store.view.documents();
     let current = Shortage::load(&documents);
     let is_order = next.is_some_and(|next| next.colder_than_ms.is_some());
-    if Watermarks::load(&documents) != Some(marks) || next == current && !is_order {
+    if Watermarks::load(&documents)? != Some(marks) || next == current && !is_order {
         return Ok(());
     }
     let command = RootCommand::EditDocuments {

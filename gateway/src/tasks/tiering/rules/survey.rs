@@ -94,7 +94,8 @@ impl Survey {
             let parts = store.metadata.usage(bucket.id).await?.part_bytes;
             let parts = u64::try_from(parts).unwrap_or(0);
             let settings = BucketStorage::of(&store.view.documents(), bucket.id);
-            let profile = profile_of(&catalog, settings.class_name());
+            // One bucket must not stop the spilling of all, and this is only an estimate.
+            let profile = profile_of(&catalog, settings.unwrap_or_default().class_name());
             survey.live = survey.live.saturating_add(striped_len(profile, parts));
             // Nothing spills from a bucket whose rules cannot be read.
             let (policy, now_ms) = (policy_of(store, &bucket).ok(), task.now_ms());

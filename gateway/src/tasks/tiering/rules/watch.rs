@@ -69,7 +69,7 @@ async fn count_locks(task: &TaskContext) -> Result<(), JobError> {
     let mut found = BTreeMap::new();
     if !buckets.is_empty() {
         for (tier, usage) in remotes::usage(&store.metadata.work().status().await?) {
-            if usage.migrated > 0 && !Allowance::load(&documents, tier).locked {
+            if usage.migrated > 0 && !Allowance::load(&documents, tier).is_ok_and(|it| it.locked) {
                 found.insert(tier, MigratedLocks::default());
             }
         }
@@ -118,7 +118,7 @@ async fn check_tiers(task: &TaskContext) {
 
 async fn check_expiry(store: &Store, tier: RemoteId) -> Result<(), JobError> {
     let tier_store = store.remotes.tier(tier).await?;
-    let known = safeguards::load::<Expiry>(&store.view.documents(), EXPIRY, tier);
+    let known = safeguards::announced_expiry(&store.view.documents(), tier);
     let earlier: Vec<Expiry> = known
         .iter()
         .cloned()
