@@ -9,6 +9,7 @@ mod manual;
 mod meta;
 #[cfg(test)]
 mod reference;
+mod restore;
 
 use anyhow::Result;
 use clap::{FromArgMatches as _, Parser, Subcommand};

@@ -155,6 +155,7 @@ fn crates_see_of_each_other_what_the_architecture_shows() {
 #[test]
 fn the_layers_of_the_gateway_import_only_downwards() {
     check("layer", layers::direction);
+    check("layer", layers::direction_in_binary);
 }
 
 #[test]

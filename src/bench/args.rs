@@ -18,14 +18,10 @@ pub(crate) enum BenchCommand {
     Cipher(BenchCipherArgs),
     /// Measures the CPU cost of compression, for incompressible bodies and for text.
     Compression(BenchCompressionArgs),
-    /// Benchmarks metadata puts, gets and listings.
-    Meta(BenchMetaArgs),
     /// Benchmarks CRCs, SHA, and MD5 of 1 to 32 streams with every supported kernel.
     Digest(BenchDigestArgs),
     /// Benchmarks the storage engine: appends, reads and index rebuilds.
     Drive(BenchDriveArgs),
-    /// Compares the full and the shortened erasure code for small blobs.
-    Small(BenchSmallArgs),
     /// Measures the throughput and latency of any S3 endpoint, in a temporary bucket.
     ///
     /// The bucket is named `enfilade-bench-` and a random suffix, and is removed even after Ctrl-C
@@ -83,61 +79,6 @@ pub(crate) struct BenchS3Args {
     /// Data directory of an embedded cluster, which provides the default address and credentials.
     #[arg(long, value_name = "DIR", default_value = DATA_DEFAULT)]
     pub(crate) data: PathBuf,
-    /// Prints JSON.
-    #[arg(long)]
-    pub(crate) json: bool,
-}
-
-/// Flags of `bench small`.
-#[derive(Debug, Clone, Args)]
-pub(crate) struct BenchSmallArgs {
-    /// Directory on the drive to test; a temporary subdirectory is created in it.
-    #[arg(value_name = "DIR")]
-    pub(crate) folder: PathBuf,
-    /// Erasure codes to measure, as data+parity fragments.
-    #[arg(long, value_name = "K+M", num_args = 1.., default_values = ["4+2", "8+3"])]
-    pub(crate) profile: Vec<Profile>,
-    /// Blob sizes in KiB, up to the fragment size.
-    #[arg(long, value_name = "KIB", num_args = 1..,
-          default_values = ["4", "16", "24", "32", "48", "64"],
-          value_parser = clap::value_parser!(u32).range(1..=64))]
-    pub(crate) kib: Vec<u32>,
-    /// Number of blobs of each size.
-    #[arg(long, value_name = "N", default_value_t = 320,
-          value_parser = clap::value_parser!(u32).range(16..=100_000))]
-    pub(crate) blobs: u32,
-    /// Prints JSON.
-    #[arg(long)]
-    pub(crate) json: bool,
-}
-
-/// Flags of `bench meta`.
-#[derive(Debug, Clone, Args)]
-pub(crate) struct BenchMetaArgs {
-    /// Replica counts to measure; all replicas run in this process.
-    #[arg(long, value_name = "N", num_args = 1.., default_values_t = [1, 3])]
-    pub(crate) replicas: Vec<u32>,
-    /// Numbers of concurrent clients to measure.
-    #[arg(long, value_name = "N", num_args = 1.., default_values_t = [1, 64, 512])]
-    pub(crate) clients: Vec<usize>,
-    /// Duration of each measurement, in seconds.
-    #[arg(long, value_name = "N", default_value_t = 5)]
-    pub(crate) seconds: u64,
-    /// Measures listings of large buckets instead.
-    ///
-    /// The default number of keys takes minutes and several GB.
-    #[arg(long)]
-    pub(crate) lists: bool,
-    /// Measures this many idle groups instead, at the highest replica count.
-    #[arg(long, value_name = "GROUPS", conflicts_with = "lists")]
-    pub(crate) idle: Option<u32>,
-    /// Number of keys in the largest listed bucket; other buckets have a tenth as many deleted
-    /// keys.
-    #[arg(long, value_name = "N", default_value_t = 10_000_000)]
-    pub(crate) keys: u64,
-    /// Empty directory on the device to test; removed afterwards.
-    #[arg(long, value_name = "DIR", default_value = "enfilade-bench-meta")]
-    pub(crate) folder: PathBuf,
     /// Prints JSON.
     #[arg(long)]
     pub(crate) json: bool,

@@ -10,16 +10,14 @@ mod codec;
 mod compression;
 mod digest;
 mod drive;
-mod meta;
 mod s3;
-mod small;
 
 use std::time::Duration;
 
 use anyhow::Result;
-use comfy_table::{CellAlignment, Table, presets};
 use enfilade_host::os;
 use enfilade_load::noise;
+use enfilade_load::table;
 
 use crate::bench::args::BenchCommand;
 
@@ -34,9 +32,7 @@ pub(crate) fn run(command: BenchCommand) -> Result<()> {
         BenchCommand::Compression(args) => compression::run(&args),
         BenchCommand::Digest(args) => digest::run(&args),
         BenchCommand::Drive(args) => drive::run(&args),
-        BenchCommand::Meta(args) => meta::run(&args),
         BenchCommand::S3(args) => s3::run(&args),
-        BenchCommand::Small(args) => small::run(&args),
     }
 }
 
@@ -95,35 +91,9 @@ fn median(mut values: Vec<f64>) -> f64 {
     values.get(values.len() / 2).copied().unwrap_or_default()
 }
 
-/// Formats a table: the first two columns are left-aligned text, the others right-aligned numbers.
-fn table(headings: &[&str], rows: &[Vec<String>]) -> String {
-    let mut table = Table::new();
-    table.load_style(presets::NOTHING).set_header(headings);
-    table.add_rows(rows);
-    for (index, column) in table.column_iter_mut().enumerate() {
-        column.set_padding((0, 2));
-        if index >= 2 {
-            column.set_cell_alignment(CellAlignment::Right);
-        }
-    }
-    format!("{}\n", table.trim_fmt())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_table_is_as_wide_as_its_cells() {
-        let rows = [
-            vec!["4+2".to_owned(), "scalar".to_owned(), "1.5".to_owned()],
-            vec!["100+8".to_owned(), "avx2".to_owned(), "12.25".to_owned()],
-        ];
-        assert_eq!(
-            table(&["profile", "kernel", "encode"], &rows),
-            "profile  kernel  encode\n4+2      scalar     1.5\n100+8    avx2     12.25\n"
-        );
-    }
 
     #[test]
     fn every_candidate_gets_a_rate_and_an_error_ends_the_run() {

@@ -21,7 +21,8 @@ use enfilade_host::layout::{DATA_DEFAULT, Layout};
 use enfilade_host::settings::NodeConfig;
 
 use crate::deploy::drives::pattern;
-use crate::deploy::{CONFIG_DEFAULT, node};
+use crate::deploy::node;
+use crate::role::CONFIG_DEFAULT;
 
 /// Long enough for a few hundred enclosures that all time out.
 const DIAGNOSIS_TIMEOUT: Duration = Duration::from_secs(60);

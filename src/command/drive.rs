@@ -13,8 +13,8 @@ use enfilade_storage_node::engine::Engine;
 use enfilade_storage_node::host::Host;
 use enfilade_storage_node::settings::Settings;
 
-use crate::deploy::owner::Owner;
 use crate::deploy::{service_drive, watch};
+use crate::role::owner::Owner;
 
 /// Subcommands of `drive`.
 #[derive(Debug, Subcommand)]

@@ -22,7 +22,7 @@ use enfilade_placement::units::ByteSize;
 use enfilade_recovery::catalog;
 use serde::Serialize;
 
-use crate::role::restore;
+use super::restore;
 use crate::up::description::Description;
 
 /// Subcommands of `meta`.

@@ -32,12 +32,13 @@ use rustix::fs::Access;
 use rustix::process::umask;
 
 use super::address::{self, Address};
+use super::adoption;
 use super::drives::{self, DriveArgs, Selection};
-use super::marker::Marker;
-use super::owner::Owner;
 use super::service::Service;
-use super::{CONFIG_DEFAULT, adoption};
+use crate::role::CONFIG_DEFAULT;
 use crate::role::identity::Identity;
+use crate::role::marker::Marker;
+use crate::role::owner::Owner;
 use crate::role::{self};
 
 const LOCK: &str = "lock";

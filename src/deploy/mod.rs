@@ -10,12 +10,7 @@ pub(crate) mod create;
 pub(crate) mod drives;
 mod host;
 pub(crate) mod join;
-pub(crate) mod marker;
 pub(crate) mod node;
-pub(crate) mod owner;
 mod service;
 pub(crate) mod service_drive;
 pub(crate) mod watch;
-
-/// The configuration file that the commands write by default, and that the systemd unit reads.
-pub(crate) const CONFIG_DEFAULT: &str = "/etc/enfilade/node.toml";

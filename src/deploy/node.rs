@@ -20,13 +20,13 @@ use enfilade_storage_node::drive::file::FileDrive;
 use rustix::fs::{Access, access};
 use toml_edit::{DocumentMut, InlineTable, Item, Value};
 
-use super::CONFIG_DEFAULT;
 use super::drives::device::{program, run};
 use super::drives::format::{make_permanent, report};
 use super::drives::mounts::{FSTAB, Fstab, Mounts};
-use super::owner::Owner;
 use super::service::Service;
+use crate::role::CONFIG_DEFAULT;
 use crate::role::identity::Identity;
+use crate::role::owner::Owner;
 use enfilade_recovery::catalog::drive_folders;
 
 /// A node and its configuration file.

@@ -1,15 +1,15 @@
 //! Runs the node of a host that has just been set up: as a systemd service, or in the foreground.
 
 use std::path::Path;
-use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use enfilade_host::shell::quote;
 
-use super::CONFIG_DEFAULT;
+use crate::role::CONFIG_DEFAULT;
 use crate::role::process;
 use crate::role::process::NodeArgs;
+use crate::role::program::output;
 
 const UNIT: &str = "enfilade.service";
 
@@ -110,18 +110,4 @@ impl Service {
             Self::Foreground => format!("enfilade node --config {}", quote(config)),
         }
     }
-}
-
-/// Runs a program that must succeed, and returns its standard output.
-pub(super) fn output(program: &str, arguments: &[&str]) -> Result<String> {
-    let line = format!("{program} {}", arguments.join(" "));
-    let output = Command::new(program).args(arguments).output();
-    let output = output.with_context(|| format!("cannot run `{line}`"))?;
-    let errors = String::from_utf8_lossy(&output.stderr);
-    ensure!(
-        output.status.success(),
-        "`{line}` failed: {}",
-        errors.trim()
-    );
-    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }

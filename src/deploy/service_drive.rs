@@ -19,11 +19,11 @@ use enfilade_placement::{ClusterId, DriveId};
 use enfilade_storage_node::drive::file::FileDrive;
 use serde_json::json;
 
-use super::CONFIG_DEFAULT;
 use super::drives::format::report;
 use super::drives::{self, DriveArgs, PrepareArgs};
 use super::node::{LocalNode, client_of};
 use crate::role;
+use crate::role::CONFIG_DEFAULT;
 
 /// How long a command waits for the node to serve the drive, and the interval of its questions.
 const SERVE_TIMEOUT: Duration = Duration::from_secs(120);

@@ -25,12 +25,12 @@ use rustix::io::Errno;
 use tokio::net::UnixListener;
 use tokio::task::JoinHandle;
 
-use super::CONFIG_DEFAULT;
 use super::drives::device::{program, run as run_program};
 use super::drives::mounts::{Entry, Mounts};
 use super::drives::sharing::reserve;
 use super::node::LocalNode;
-use super::owner::Owner;
+use crate::role::CONFIG_DEFAULT;
+use crate::role::owner::Owner;
 use enfilade_recovery::catalog::drive_folders;
 
 /// The interval between looks at the mounts.

@@ -26,8 +26,8 @@ use enfilade_placement::{EnclosureId, Incarnation};
 use enfilade_recovery::catalog;
 use prometheus::Registry;
 
-use crate::deploy::owner::Owner;
 use crate::role::floor;
+use crate::role::owner::Owner;
 
 use crate::role::drives::{self, DeferredNodes, DriveSources, Node};
 use crate::role::extraction::{ExtractionWorker, Reader};
@@ -317,7 +317,7 @@ impl Process {
             if Identity::of(&self.config.folder)?.as_ref() != Some(&self.identity) {
                 self.identity.write(&self.config.folder)?;
             }
-            crate::deploy::marker::complete(&self.config.folder)?;
+            super::marker::complete(&self.config.folder)?;
             self.custodian.add_enclosure(id, self.config.folder.clone());
             self.workers.push(self.admin.follow_transport(Some(id)));
             self.start_node(id, drives).await?;

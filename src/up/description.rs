@@ -12,6 +12,7 @@ use enfilade_placement::{ChainId, ClusterId, DriveId, EnclosureId, Incarnation, 
 use enfilade_recovery::catalog;
 use serde::{Deserialize, Serialize};
 
+use crate::role::DRIVE_CAPACITY_MIN;
 use crate::role::incarnation;
 use crate::up::args::UpArgs;
 
@@ -20,8 +21,6 @@ const ENCLOSURES_DEFAULT: u32 = 6;
 const DRIVES_DEFAULT: u32 = 4;
 const CHAINS_DEFAULT: u32 = 1;
 const PROFILE_DEFAULT: (u8, u8) = (4, 2);
-/// A smaller drive could barely hold the appends in flight.
-pub(crate) const DRIVE_CAPACITY_MIN: ByteSize = ByteSize::mib(64);
 
 /// The content of `cluster.toml`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

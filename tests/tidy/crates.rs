@@ -165,6 +165,19 @@ const ARROWS: &[(&str, &[&str])] = &[
             "crates/chaos-check",
         ],
     ),
+    (
+        "crates/bench",
+        &[
+            "placement",
+            "crates/net",
+            "crates/crypto",
+            "crates/meta",
+            "cluster",
+            "storage-node",
+            "crates/host",
+            "crates/load",
+        ],
+    ),
     ("crates/chaos-check", &["crates/net"]),
     (
         "crates/chaos-sim",

@@ -1,4 +1,4 @@
-//! The direction of imports between the layers of the gateway.
+//! The direction of imports between the layers of the gateway, and of the binary.
 
 use super::Finding;
 use super::source::{Source, closing};
@@ -47,6 +47,32 @@ pub(crate) fn direction(source: &Source) -> Vec<Finding> {
         }
     }
     findings.dedup();
+    findings
+}
+
+/// The modules of the binary, from the top. None may name one before it.
+const OF_BINARY: [&str; 4] = ["command", "up", "deploy", "role"];
+
+/// Finds the paths in `src/` that lead upwards.
+pub(crate) fn direction_in_binary(source: &Source) -> Vec<Finding> {
+    let file = source.path.strip_prefix("src/").unwrap_or_default();
+    let module = file.trim_end_matches(".rs").trim_end_matches("/mod");
+    let own = module.split('/').next().unwrap_or_default();
+    let rank = OF_BINARY.iter().position(|it| *it == own).unwrap_or(0);
+    let (code, mut findings) = (source.code.as_str(), Vec::new());
+    for (at, word) in path_starts(code) {
+        let line = source.line_of(at);
+        if rank == 0 || !matches!(word, "crate" | "super") || source.is_test(line) {
+            continue;
+        }
+        let depth = module.split('/').count() + inline_depth(code, at);
+        for name in top_level_names(&code[at..], depth) {
+            if OF_BINARY[..rank].contains(&name) {
+                let text = format!("`{own}` must not name `crate::{name}`");
+                findings.push(Finding::new(&source.path, line, text));
+            }
+        }
+    }
     findings
 }
 
@@ -126,6 +152,13 @@ mod tests {
             assert_eq!(lines(file, text), [1], "{file}: {text}");
         }
         assert_eq!(lines("other.rs", ""), [0]);
+    }
+
+    #[test]
+    fn a_role_names_no_command_that_starts_it() {
+        let found = |file, text| direction_in_binary(&Source::new(file, text)).len();
+        assert_eq!(found("src/role/a.rs", "use crate::{deploy::b, up};"), 2);
+        assert_eq!(found("src/up/a.rs", "use crate::role::b;"), 0);
     }
 
     #[test]

@@ -4,6 +4,7 @@
 //! A future is compiled in the crate that awaits it, so the clients run behind a `BoxFuture`.
 
 mod objects;
+mod table;
 mod tally;
 mod workload;
 
@@ -11,6 +12,7 @@ use clap::ValueEnum;
 use serde::Serialize;
 
 pub use self::objects::Objects;
+pub use self::table::table;
 pub use self::tally::Measurement;
 pub use self::workload::Workload;
 

@@ -19,7 +19,7 @@ pub struct PathSettings {
     /// unit.
     pub small_limit: u64,
     /// The extra bytes that the shortened code may store for each drive that it avoids: about what
-    /// a drive writes in the CPU time that involving it costs (`enfilade bench small`,
+    /// a drive writes in the CPU time that involving it costs (`enfilade-bench small`,
     /// docs/internals/measurements.md).
     pub small_spared: u64,
     /// Bytes of fragments in one append to one member: one log record and one sync's worth.

@@ -8,7 +8,6 @@ use enfilade_meta::api::residency::RemoteId;
 use enfilade_meta::api::root::RootView;
 use enfilade_meta::typed_document;
 use enfilade_placement::EnclosureState;
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 /// The fill level in percent above which drives get no new volumes (PROTOCOLS 15).

@@ -10,7 +10,7 @@ use enfilade_meta::api::document::{DocumentKey, Documents};
 use enfilade_meta::api::root::Bucket;
 use parking_lot::RwLock;
 
-use crate::store::{Store, StoreError, StoreResult};
+use crate::store::{Store, StoreResult};
 
 /// The parsed form of the documents that requests have used.
 #[derive(Default)]

@@ -6,7 +6,6 @@
 use std::time::Duration;
 
 use enfilade_meta::api::document::Documents;
-use enfilade_meta::api::document::TypedDocument;
 use enfilade_meta::api::residency::RemoteId;
 use enfilade_meta::api::work::{Item, OutboxEntry, Queue, TaskOp};
 use enfilade_remote::RemoteFailure;

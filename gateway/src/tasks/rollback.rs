@@ -7,8 +7,7 @@
 mod copy;
 
 use enfilade_meta::api::command::{Conditions, ETags, KeyOp, Refusal, Versioning};
-use enfilade_meta::api::document::TypedDocument as _;
-use enfilade_meta::api::document::{DocumentKey, Documents};
+use enfilade_meta::api::document::Documents;
 use enfilade_meta::api::key::ObjectKey;
 use enfilade_meta::api::query::{FetchedObject, VersionsQuery};
 use enfilade_meta::api::record::{ObjectRecord, VersionKind};
@@ -18,7 +17,7 @@ use enfilade_placement::{BucketId, Stamp};
 
 use crate::jobs::{self, DynHandler, Handler, JobError, JobSpec, TaskContext};
 use crate::store::rules::day;
-use crate::store::rules::lifecycle::{self, Lifecycle};
+use crate::store::rules::lifecycle::Lifecycle;
 use crate::store::rules::replication::{Rule, Rules};
 use crate::store::text::tags::Tags;
 use crate::store::{Change, Write, nas, replication};

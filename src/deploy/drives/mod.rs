@@ -24,7 +24,7 @@ use enfilade_host::hardware::Sysfs;
 use enfilade_placement::units::ByteSize;
 use enfilade_placement::{ClusterId, DriveId};
 
-use crate::up::description::DRIVE_CAPACITY_MIN;
+use crate::role::DRIVE_CAPACITY_MIN;
 use device::Device;
 use format::{Formatter, Stage};
 use mounts::Mounts;

@@ -14,7 +14,6 @@ mod owners;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Add, Sub};
 
-use enfilade_meta::api::document::Document;
 use enfilade_meta::api::document::from_json;
 use enfilade_meta::api::query::Usage;
 use enfilade_meta::typed_document;

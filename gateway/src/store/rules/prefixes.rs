@@ -1,7 +1,6 @@
 //! The prefixes by which the rules of a bucket select keys.
 
-use enfilade_meta::api::document::TypedDocument;
-use enfilade_meta::api::document::{DocumentKey, Documents};
+use enfilade_meta::api::document::Documents;
 use enfilade_placement::BucketId;
 
 use super::lifecycle::Lifecycle;

@@ -1,7 +1,7 @@
 //! The replication configuration of a bucket. The stored document is the XML that was sent.
 
 use enfilade_meta::api::document::TypedDocument;
-use enfilade_meta::api::document::{DocumentEdit, DocumentKey, Documents};
+use enfilade_meta::api::document::{DocumentEdit, DocumentKey};
 use enfilade_placement::BucketId;
 
 use crate::store::text::tags::{self, OBJECT_TAGS_MAX, Tags};

@@ -13,7 +13,6 @@ mod tags;
 mod upload;
 
 use enfilade_meta::api::document::Documents;
-use enfilade_meta::api::document::TypedDocument;
 use enfilade_meta::api::record::{ObjectRecord, VersionKind};
 use enfilade_meta::api::residency::{RemoteId, ReplicationState};
 use enfilade_meta::api::work::Queue;

@@ -5,8 +5,8 @@ pub(crate) mod parse;
 pub(crate) mod rule;
 
 use enfilade_meta::api::class::STANDARD;
+use enfilade_meta::api::document::Documents;
 use enfilade_meta::api::document::TypedDocument;
-use enfilade_meta::api::document::{DocumentKey, Documents, Scope};
 use enfilade_meta::api::extension::StoredClass;
 use enfilade_meta::api::record::ObjectRecord;
 use enfilade_meta::api::residency::RemoteId;

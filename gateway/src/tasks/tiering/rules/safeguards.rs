@@ -12,7 +12,6 @@ use enfilade_meta::api::residency::RemoteId;
 use enfilade_meta::api::root::RootCommand;
 use enfilade_meta::typed_document;
 use enfilade_remote::Expiry;
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 

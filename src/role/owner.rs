@@ -14,8 +14,8 @@ use enfilade_recovery::catalog;
 use rustix::fs::{self, AtFlags, Dir, FileType, Gid, Mode, OFlags, Uid};
 use rustix::io::Errno;
 
-use super::CONFIG_DEFAULT;
-use super::service::output;
+use super::program::output;
+use crate::role::CONFIG_DEFAULT;
 
 /// The user that the unit runs as.
 const USER: &str = "enfilade";
@@ -33,7 +33,7 @@ pub(crate) struct Owner {
 
 impl Owner {
     /// Returns `None` if the user does not exist, or this process does not run as root.
-    pub(super) fn find() -> Option<Self> {
+    pub(crate) fn find() -> Option<Self> {
         if !rustix::process::geteuid().is_root() {
             return None;
         }
@@ -70,7 +70,7 @@ impl Owner {
     ///
     /// # Errors
     /// When the mode of one of them forbids that.
-    pub(super) fn ensure_reachable(&self, folder: &Path) -> Result<()> {
+    pub(crate) fn ensure_reachable(&self, folder: &Path) -> Result<()> {
         for above in folder.ancestors().skip(1) {
             let Ok(found) = above.metadata() else {
                 continue;

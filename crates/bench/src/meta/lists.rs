@@ -11,9 +11,9 @@ use enfilade_meta::api::work::ScanQuery;
 use enfilade_placement::BucketId;
 use serde::Serialize;
 
+use super::BenchMetaArgs;
 use super::{Cluster, quantile};
-use crate::bench::args::BenchMetaArgs;
-use crate::bench::table;
+use enfilade_load::table;
 
 /// The number of pages sampled for each kind of listing.
 const PAGES: u64 = 200;

@@ -18,31 +18,31 @@ const FILE: &str = "setup.json";
 
 /// The contents of `setup.json`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Marker {
-    pub(super) cluster: ClusterId,
+pub(crate) struct Marker {
+    pub(crate) cluster: ClusterId,
     /// Whether the command is `cluster create`.
-    pub(super) founder: bool,
+    pub(crate) founder: bool,
     /// The flags of the command. They are only compared.
-    pub(super) flags: String,
+    pub(crate) flags: String,
     /// The folders that the command found empty, and may have made drives since.
-    pub(super) drives: BTreeSet<PathBuf>,
+    pub(crate) drives: BTreeSet<PathBuf>,
 }
 
 impl Marker {
-    pub(super) fn read(state: &Path) -> Result<Option<Self>> {
+    pub(crate) fn read(state: &Path) -> Result<Option<Self>> {
         let path = state.join(FILE);
         let marker = files::read_if_there(&path)?.map(|text| serde_json::from_str(&text));
         let marker = marker.transpose();
         marker.with_context(|| format!("{} is malformed", path.display()))
     }
 
-    pub(super) fn write(&self, state: &Path) -> Result<()> {
+    pub(crate) fn write(&self, state: &Path) -> Result<()> {
         let text = serde_json::to_vec_pretty(self)?;
         files::replace(&state.join(FILE), &text, Secrecy::Public)
     }
 
     /// Whether `name` is the temporary file of an interrupted [`Marker::write`].
-    pub(super) fn is_temporary(name: &str) -> bool {
+    pub(crate) fn is_temporary(name: &str) -> bool {
         name.starts_with(&format!(".{FILE}."))
     }
 }

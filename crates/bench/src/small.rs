@@ -1,4 +1,4 @@
-//! `enfilade bench small`: the cost of small blobs in the full and the shortened code, which
+//! `enfilade-bench small`: the cost of small blobs in the full and the shortened code, which
 //! determines the threshold between the two (PROTOCOLS 17).
 //!
 //! Each member is a drive with its own folder and committer, like a separate device. Blobs are
@@ -6,15 +6,17 @@
 
 mod drives;
 
+use std::path::PathBuf;
+
 use anyhow::{Context as _, Result};
+use clap::Args;
 use enfilade_meta::api::record::Layout;
 use enfilade_placement::Profile;
 use enfilade_storage_node::api::shape::Shape;
 use serde::Serialize;
 
 use self::drives::{Cost, Drives};
-use super::table;
-use crate::bench::args::BenchSmallArgs;
+use enfilade_load::table;
 
 /// Writer counts: a single writer, and enough to share commit groups.
 const WRITERS: [u32; 2] = [1, 16];
@@ -32,6 +34,29 @@ struct Line {
     /// The cost with one writer, and with concurrent writers.
     alone: Cost,
     together: Cost,
+}
+
+/// Flags of `enfilade-bench small`.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct BenchSmallArgs {
+    /// Directory on the drive to test; a temporary subdirectory is created in it.
+    #[arg(value_name = "DIR")]
+    pub(crate) folder: PathBuf,
+    /// Erasure codes to measure, as data+parity fragments.
+    #[arg(long, value_name = "K+M", num_args = 1.., default_values = ["4+2", "8+3"])]
+    pub(crate) profile: Vec<Profile>,
+    /// Blob sizes in KiB, up to the fragment size.
+    #[arg(long, value_name = "KIB", num_args = 1..,
+          default_values = ["4", "16", "24", "32", "48", "64"],
+          value_parser = clap::value_parser!(u32).range(1..=64))]
+    pub(crate) kib: Vec<u32>,
+    /// Number of blobs of each size.
+    #[arg(long, value_name = "N", default_value_t = 320,
+          value_parser = clap::value_parser!(u32).range(16..=100_000))]
+    pub(crate) blobs: u32,
+    /// Prints JSON.
+    #[arg(long)]
+    pub(crate) json: bool,
 }
 
 /// Measures, and prints.

@@ -1,35 +1,72 @@
-//! `enfilade bench meta`: puts, gets and listings on Raft groups in this process. One replica is
+//! `enfilade-bench meta`: puts, gets and listings on Raft groups in this process. One replica is
 //! called directly; several communicate by gRPC over loopback.
 
 mod lists;
 
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
+use clap::Args;
 use enfilade_cluster::bench::{key, led_groups, make_groups, object};
 use enfilade_cluster::metrics::metrics;
+use enfilade_cluster::server::MetadataService;
 use enfilade_cluster::server::Replica;
 use enfilade_cluster::settings::Settings;
+use enfilade_crypto::tls::peer::{Mode, PeerTls};
 use enfilade_host::credentials::Token;
 use enfilade_host::os;
+use enfilade_host::transport::peers_with;
 use enfilade_meta::api::MetadataClient;
 use enfilade_meta::api::command::{Conditions, KeyOp, WriteRequest};
 use enfilade_meta::api::key::ObjectKey;
 use enfilade_meta::api::query::{ListQuery, PAGE_MAX};
 use enfilade_meta::api::restore::FIRST_LIFE;
 use enfilade_meta::api::root::{BootstrapParams, Bucket, RootCommand, RootReply};
+use enfilade_meta::client::in_process;
 use enfilade_meta::env::Env;
+use enfilade_net::Listener;
 use enfilade_placement::{ClusterId, EnclosureId, Profile, RequestId};
 use serde::Serialize;
 use tokio::net::TcpListener;
 
-use super::table;
-use crate::bench::args::BenchMetaArgs;
-use crate::role::meta::{Meta, peers};
+use enfilade_load::table;
+
+/// Flags of `enfilade-bench meta`.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct BenchMetaArgs {
+    /// Replica counts to measure; all replicas run in this process.
+    #[arg(long, value_name = "N", num_args = 1.., default_values_t = [1, 3])]
+    pub(crate) replicas: Vec<u32>,
+    /// Numbers of concurrent clients to measure.
+    #[arg(long, value_name = "N", num_args = 1.., default_values_t = [1, 64, 512])]
+    pub(crate) clients: Vec<usize>,
+    /// Duration of each measurement, in seconds.
+    #[arg(long, value_name = "N", default_value_t = 5)]
+    pub(crate) seconds: u64,
+    /// Measures listings of large buckets instead.
+    ///
+    /// The default number of keys takes minutes and several GB.
+    #[arg(long)]
+    pub(crate) lists: bool,
+    /// Measures this many idle groups instead, at the highest replica count.
+    #[arg(long, value_name = "GROUPS", conflicts_with = "lists")]
+    pub(crate) idle: Option<u32>,
+    /// Number of keys in the largest listed bucket; other buckets have a tenth as many deleted
+    /// keys.
+    #[arg(long, value_name = "N", default_value_t = 10_000_000)]
+    pub(crate) keys: u64,
+    /// Empty directory on the device to test; removed afterwards.
+    #[arg(long, value_name = "DIR", default_value = "enfilade-bench-meta")]
+    pub(crate) folder: PathBuf,
+    /// Prints JSON.
+    #[arg(long)]
+    pub(crate) json: bool,
+}
 
 /// Measures, and prints.
 ///
@@ -120,11 +157,7 @@ struct IdleCost {
 async fn idle(args: &BenchMetaArgs, groups: u32) -> Result<()> {
     let replicas = args.replicas.iter().copied().max().unwrap_or(1);
     let cluster = Cluster::start(&args.folder.join("idle"), replicas).await?;
-    let services: Vec<_> = cluster
-        .replicas
-        .iter()
-        .map(|r| r.service().clone())
-        .collect();
+    let services: Vec<_> = cluster.replicas.iter().cloned().collect();
     make_groups(&services, &cluster.members, groups).await?;
     // Wait for the elections.
     tokio::time::sleep(Duration::from_secs(5)).await;
@@ -185,7 +218,7 @@ enum Kind {
 
 /// A metadata service with a bucket.
 struct Cluster {
-    replicas: Vec<Meta>,
+    replicas: Vec<MetadataService>,
     /// The peer addresses of the replicas.
     members: BTreeMap<EnclosureId, String>,
     client: Arc<dyn MetadataClient>,
@@ -216,14 +249,18 @@ impl Cluster {
             let folder = folder.join(id.to_string());
             std::fs::create_dir_all(&folder)?;
             let (id, address) = (*id, address.clone());
-            let peers = peers(&token, FIRST_LIFE, members.clone())?;
+            let tls = PeerTls::new(&token.credential, Mode::Unknown)?;
+            let peers = peers_with(&token, tls, FIRST_LIFE, members.clone())?;
             let replica = Replica { id, address };
             let settings = Settings {
                 dir: folder,
                 ..Settings::default()
             };
-            let meta = Meta::start(settings, replica, peers, env.clone(), Some(listener.into()));
-            started.push(meta.await?);
+            let service = MetadataService::start(settings, replica, peers, env.clone()).await?;
+            started.push(service.clone());
+            let listener: Listener = listener.into();
+            // It ends when the service shuts down.
+            tokio::spawn(async move { service.serve(listener).await });
         }
         let first = started
             .first()
@@ -235,8 +272,8 @@ impl Cluster {
             open_volumes: 1,
             replicas: members.keys().copied().collect(),
         };
-        first.service().bootstrap(birth, &members).await?;
-        let client = first.client();
+        first.bootstrap(birth, &members).await?;
+        let client = in_process::shared(Box::new(first.clone()));
         let bucket = create(&*client, &env).await?;
         let keys = AtomicU64::new(0);
         Ok(Self {
@@ -251,7 +288,7 @@ impl Cluster {
 
     async fn stop(self) {
         for replica in self.replicas {
-            replica.stop().await;
+            replica.shutdown().await;
         }
     }
 

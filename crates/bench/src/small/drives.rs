@@ -27,7 +27,7 @@ use prometheus::Registry;
 use serde::Serialize;
 use tokio::runtime::Runtime;
 
-use crate::bench::noise;
+use enfilade_load::noise;
 
 const VOLUME: VolumeId = VolumeId::new(1);
 /// How long to wait for an engine to release its drive.
