@@ -157,7 +157,7 @@ struct IdleCost {
 async fn idle(args: &BenchMetaArgs, groups: u32) -> Result<()> {
     let replicas = args.replicas.iter().copied().max().unwrap_or(1);
     let cluster = Cluster::start(&args.folder.join("idle"), replicas).await?;
-    let services: Vec<_> = cluster.replicas.iter().cloned().collect();
+    let services = cluster.replicas.clone();
     make_groups(&services, &cluster.members, groups).await?;
     // Wait for the elections.
     tokio::time::sleep(Duration::from_secs(5)).await;

@@ -151,17 +151,7 @@ pub(super) async fn run(service: MetadataService, state: Arc<Mutex<ControlLoop>>
                 Some(_) => 2,
             });
             service.0.peers.learn_topology(&view.topology);
-            let (grace, now) = (
-                service.0.settings.keeper.garbage_grace,
-                service.0.env.clock.now(),
-            );
-            let short = &mut control.derived.short_of_space;
-            let short =
-                *short.get(view.revision, || space::is_short(view)) || service.has_shortage();
-            let spills = service.is_spilling();
-            service.0.reads.deleted.note_space(short, grace, now);
-            control.short_of_space =
-                (service.0.reads.migrated).note_space(short || spills, grace, now);
+            control.note_space(&service, view);
         }
         let held = |id: &PartitionId| service.0.groups.get(*id).is_some();
         control.leads.retain(|id, _| held(id));
@@ -208,6 +198,19 @@ impl ControlLoop {
             evenness: std::mem::take(&mut self.evenness),
             ..Self::default()
         };
+    }
+
+    /// Tells the tracking of reads whether space is short, which shortens the grace of garbage.
+    fn note_space(&mut self, service: &MetadataService, view: &RootView) {
+        let (grace, now) = (
+            service.0.settings.keeper.garbage_grace,
+            service.0.env.clock.now(),
+        );
+        let short = &mut self.derived.short_of_space;
+        let short = *short.get(view.revision, || space::is_short(view)) || service.has_shortage();
+        let spills = service.is_spilling();
+        service.0.reads.deleted.note_space(short, grace, now);
+        self.short_of_space = (service.0.reads.migrated).note_space(short || spills, grace, now);
     }
 
     /// Tracks the start and end of this replica's leadership. Returns whether it leads the group.

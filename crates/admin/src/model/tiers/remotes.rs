@@ -24,7 +24,6 @@ pub struct RemoteSettings {
     /// The age at which a pack on a cloud tier is rewritten for a single deleted member.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub erase_days: Option<u32>,
-    ///
     #[serde(skip_serializing_if = "RemoteOptions::is_empty")]
     pub options: RemoteOptions,
 }
