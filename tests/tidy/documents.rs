@@ -17,6 +17,9 @@ const DOCUMENTS: [&str; 7] = [
     "docs/internals/protocols.md",
 ];
 
+/// The pages of the protocol rules, of which docs/internals/protocols.md is the index.
+const RULES: &str = "docs/internals/protocols/";
+
 const COMMANDS: [&str; 2] = ["make test", "make up"];
 
 /// Folders of the machine on which something was written, which readers do not have. Split, so that
@@ -93,22 +96,24 @@ pub(crate) fn machine_paths(root: &Path) -> Vec<Finding> {
     findings
 }
 
-/// Citations (`PROTOCOLS 11`) of rules that docs/internals/protocols.md does not have.
+/// Citations (`PROTOCOLS 11`) of rules that no page in docs/internals/protocols has.
 pub(crate) fn citations(root: &Path) -> Vec<Finding> {
-    let text = fs::read_to_string(root.join("docs/internals/protocols.md")).unwrap_or_default();
-    let rules: BTreeSet<u32> = text.lines().filter_map(rule_number).collect();
+    let mut rules: BTreeSet<u32> = BTreeSet::new();
+    for (path, text) in source::files(root, "md") {
+        if path.starts_with(RULES) {
+            rules.extend(text.lines().filter_map(rule_number));
+        }
+    }
     let mut findings = Vec::new();
     if rules != (1..=26).collect() {
         let text = format!("must hold the rules 1 to 26; it holds {rules:?}");
-        findings.push(Finding::new("docs/internals/protocols.md", 0, text));
+        findings.push(Finding::new(RULES, 0, text));
     }
     for extension in ["md", "proto", "rs"] {
         for (path, text) in source::files(root, extension) {
             for (index, line) in text.lines().enumerate() {
                 for cited in cited(line).filter(|number| !rules.contains(number)) {
-                    let text = format!(
-                        "cites rule {cited}, which docs/internals/protocols.md does not have"
-                    );
+                    let text = format!("cites rule {cited}, which no page in {RULES} has");
                     findings.push(Finding::new(&path, index + 1, text));
                 }
             }
@@ -117,9 +122,9 @@ pub(crate) fn citations(root: &Path) -> Vec<Finding> {
     findings
 }
 
-/// The number of a rule's heading, `### 11. Ack`.
+/// The number of a rule's heading, `## 11. Ack`.
 fn rule_number(line: &str) -> Option<u32> {
-    let heading = line.strip_prefix("### ")?;
+    let heading = line.strip_prefix('#')?.trim_start_matches(['#', ' ']);
     heading.split_once('.')?.0.parse().ok()
 }
 
@@ -141,8 +146,9 @@ fn commands_are_read_from_code_blocks_only() {
 
 #[test]
 fn headings_and_citations_are_read_as_numbers() {
-    assert_eq!(rule_number("### 11. Ack"), Some(11));
-    assert_eq!(rule_number("## A. Metadata groups"), None);
+    assert_eq!(rule_number("## 11. Ack"), Some(11));
+    assert_eq!(rule_number("# 9. Restore"), Some(9));
+    assert_eq!(rule_number("# G. Tiering"), None);
     let line = ["PROTO", "COLS 7, and PROTO", "COLS 130"].concat();
     assert_eq!(cited(&line).collect::<Vec<_>>(), [7, 130]);
 }
