@@ -2,12 +2,12 @@
 
 import re
 
+import nas
 import pytest
 from playwright.sync_api import expect
 from test_discovery import SMALL
 
 import cluster
-import nas
 
 MARKUP = "<img src=x onerror=alert(1)>"
 FAULTS = ("fault", "upload_fault", "catalog_fault", "space_fault")

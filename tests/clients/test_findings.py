@@ -10,10 +10,10 @@ from functools import partial
 
 import monitoring
 import pytest
+from nas import MIB, enfilade
 from test_monitoring import settle
 
 import cluster
-from nas import MIB, enfilade
 
 FLAGS = ("--drives", "1", "--drive-capacity", "64MiB", "--volume-target", "2MiB")
 BOTH = "can read and write"

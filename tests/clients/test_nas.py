@@ -10,13 +10,13 @@ import subprocess
 import urllib.request
 from concurrent.futures import ThreadPoolExecutor
 
+import nas
 import pytest
 from botocore.exceptions import ClientError
+from nas import MIB, Volume
 
 import cluster
-import nas
 from cluster import wait_for
-from nas import MIB, Volume
 
 # A volume needs root, and the gate does not.
 quick = pytest.mark.quick if os.geteuid() == 0 else lambda test: test

@@ -12,10 +12,10 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import capabilities
+import nas
 from hosts import child_of
 
 import cluster
-import nas
 
 GUIDE = Path(__file__).parents[2] / "docs/guides/nas-sharing.md"
 PASSWORD = "A-password-0f-tests"

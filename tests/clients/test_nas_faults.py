@@ -13,11 +13,11 @@ import time
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
+import nas
 import pytest
+from nas import MIB, Volume
 
 import cluster
-import nas
-from nas import MIB, Volume
 
 FICLONE = 0x40049409
 # A program, so that it can be executed too.

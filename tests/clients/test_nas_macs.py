@@ -6,12 +6,12 @@ import socket
 import struct
 from contextlib import suppress
 
+import nas
 import pytest
+from nas import MIB, Volume
 from test_shares import attempt, nfs_url, share, smbclient
 
 import cluster
-import nas
-from nas import MIB, Volume
 
 FINDER_DATA = struct.pack(">4sIII32s12x", b"AFP", 0x100, 0, 1 << 31, b"TEXTttxt")
 NOBODY = 65534

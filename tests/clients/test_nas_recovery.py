@@ -12,14 +12,14 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime
 
+import nas
 import pytest
+from nas import MIB, Volume
 from test_discovery import SMALL, gateway
 from test_nas import BODY, disk, fails_with, volume  # noqa: F401
 
 import cluster
-import nas
 from cluster import wait_for
-from nas import MIB, Volume
 
 
 def now():

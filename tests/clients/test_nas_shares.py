@@ -11,12 +11,12 @@ import time
 from contextlib import ExitStack
 from functools import partial
 
+import nas
+from nas import MIB, Volume
 from test_shares import nfs_url, share, smbclient
 from test_tiers import MINIO_KEYS, minio  # noqa: F401
 
 import cluster
-import nas
-from nas import MIB, Volume
 
 DISK_MIB = 320
 FILE_MIB = 20

@@ -8,14 +8,14 @@ import time
 from contextlib import ExitStack
 from datetime import UTC, datetime
 
+import nas
 import pytest
+from nas import MIB, Volume
 from test_discovery import SMALL
 from test_nas import BODY, fails_with
 
 import cluster
-import nas
 from cluster import wait_for
-from nas import MIB, Volume
 
 CATALOGS_2 = ".enfilade/catalog/0000000002-"
 

@@ -15,14 +15,14 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
 
+import nas
 import pytest
+from nas import MIB, Volume
 from test_discovery import get
 from test_nas import BODY, disk, fails_with, volume  # noqa: F401
 
 import cluster
-import nas
 from cluster import wait_for
-from nas import MIB, Volume
 
 ANN, BOB = 1001, 1002
 
