@@ -8,7 +8,6 @@ pub mod jobs;
 pub mod path;
 mod store;
 mod tasks;
-mod unreadable;
 
 #[cfg(any(test, feature = "test-util"))]
 pub use front::fuzz;
@@ -21,8 +20,8 @@ pub use store::owner::account_of as bucket_account;
 pub use store::rules::lifecycle::{KIND as LIFECYCLE_KIND, transitions_to};
 pub use store::rules::prefixes::{RuleKind, rule_prefixes};
 pub use store::{class, identity, kms, nas, quota, remotes, subject};
+pub use tasks::unreadable::unreadable_documents;
 pub use tasks::{extraction, inline, notification, reencode, replication, rollback, tiering};
-pub use unreadable::unreadable_documents;
 
 /// Adoption of an existing S3 bucket, which is only ever read.
 pub mod import {

@@ -85,6 +85,7 @@ mod tests {
             from_value(json!({
                 "id": "", "enclosure": enclosure, "slot": 0, "state": "healthy", "reason": "",
                 "twins": [], "present": present, "capacity": 1, "generation": 1, "shards": 0,
+                "draining": false, "warnings": [], "predicts_failure": false, "description": "",
             }))
         };
         let enclosures = [1, 2].map(|id| enclosure(id).unwrap());

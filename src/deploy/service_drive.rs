@@ -375,8 +375,8 @@ fn ensure_succession(
     match known.iter().find(follows) {
         Some(other) if old.state == DriveStatus::Replaced && !new.as_ref().is_some_and(follows) => {
             bail!(
-                "{failed}: {} has taken its place; name another failed drive, or use `enfilade drive \
-             add`",
+                "{failed}: {} has taken its place; name another failed drive, or use \
+                 `enfilade drive add`",
                 other.description
             )
         }

@@ -16,7 +16,7 @@ pub(crate) mod restore;
 
 use enfilade_placement::units::ByteSize;
 
-/// The configuration file that the set-up commands write by default, and that the systemd unit reads.
+/// The configuration file that the set-up commands write by default, and the systemd unit reads.
 pub(crate) const CONFIG_DEFAULT: &str = "/etc/enfilade/node.toml";
 
 /// A smaller drive could barely hold the appends in flight.

@@ -99,6 +99,7 @@ const DOORS: [(&str, &str, &[&str]); 3] = [
             "connections",
             "descriptors",
             "env",
+            "typed_document",
             "workers",
         ],
     ),

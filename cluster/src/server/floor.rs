@@ -1,7 +1,7 @@
 //! The metadata service of a cluster that has not reached [`Level::FLOOR`] (PROTOCOLS 10).
 //!
 //! It replicates every log, but cannot lead as an older release expects. So it hands each of its
-//! leaderships to a replica of such a release. Once there is none, the root leader raises the level.
+//! leaderships to a replica of such a release. Without one, the root leader raises the level.
 
 use std::sync::Arc;
 

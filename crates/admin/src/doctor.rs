@@ -198,7 +198,7 @@ fn unreadable_settings(view: &RootView, documents: &Documents) -> Vec<Finding> {
         };
         let problem = format!("the stored setting {key} is unreadable: {cause}");
         let advice = format!(
-            "run the release that wrote it; or run `enfilade settings discard {key}`, and set it again"
+            "run the release that wrote it, or `enfilade settings discard {key}` and set it again"
         );
         findings.add(
             (Severity::Failure, codes::SETTING_UNREADABLE),

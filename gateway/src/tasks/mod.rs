@@ -10,3 +10,4 @@ pub(crate) mod registry;
 pub mod replication;
 pub mod rollback;
 pub mod tiering;
+pub(crate) mod unreadable;

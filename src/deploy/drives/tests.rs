@@ -263,6 +263,7 @@ fn a_device_serves_one_drive_and_a_target_one_enclosure() {
     let known = serde_json::json!({
         "id": "", "enclosure": 1, "slot": 0, "state": "gone", "reason": "", "twins": [],
         "present": false, "capacity": 1, "generation": 1, "shards": 0,
+        "draining": false, "warnings": [], "predicts_failure": false, "description": "",
         "hardware": device("A", "10.0.0.1"),
     });
     let known: model::Drive = serde_json::from_value(known).unwrap();

@@ -47,8 +47,8 @@ states! {
         Out,
     }
 
-    /// The state of a drive. It is `unreachable` while its enclosure is down, and `unreported` if its
-    /// node does not report it.
+    /// The state of a drive. It is `unreachable` while its enclosure is down, and `unreported` if
+    /// its node does not report it.
     DriveStatus {
         Healthy,
         Slow,

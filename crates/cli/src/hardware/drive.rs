@@ -246,6 +246,7 @@ mod tests {
                 "id": DriveId::new(id).to_string(), "enclosure": 1, "slot": 0, "state": state,
                 "reason": "", "twins": [], "present": true, "capacity": 1, "generation": 1,
                 "shards": 0, "hardware": {"serial": serial},
+                "draining": false, "warnings": [], "predicts_failure": false, "description": "",
             });
             serde_json::from_value(drive).unwrap()
         };

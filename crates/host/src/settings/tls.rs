@@ -22,7 +22,7 @@ pub struct TlsConfig {
     pub key: Option<PathBuf>,
     /// Whether the process refuses plaintext on every port, and never sends any to a peer.
     pub required: bool,
-    /// Whether rustls also frames the records between processes, instead of our faster record layer.
+    /// Whether rustls also frames the records between processes, instead of our faster layer.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub rustls_only: bool,
     /// Whether AES-256-GCM is the only cipher that the process offers and accepts.

@@ -258,8 +258,8 @@ pub trait MetadataClient: Send + Sync + 'static {
     /// leader's memory and never committed.
     async fn heartbeat(&self, beat: Heartbeat) -> Result<HeartbeatReply>;
 
-    /// Reports the levels that an enclosure's process supports, and its metadata device, to the root
-    /// leader, which keeps the report in memory.
+    /// Reports the levels that an enclosure's process supports, and its metadata device, to the
+    /// root leader, which keeps the report in memory.
     async fn meta_beat(&self, beat: roles::MetaHeartbeat) -> Result<()>;
 
     /// Reports a gateway's liveness and the data that its reads need to the root leader, which

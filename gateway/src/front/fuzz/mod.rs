@@ -1,5 +1,5 @@
-//! Entry points for the fuzz targets in `tests/fuzz/`. Each takes arbitrary bytes, panics if an invariant
-//! breaks, and returns whether the input was accepted.
+//! Entry points for the fuzz targets in `tests/fuzz/`. Each takes arbitrary bytes, panics if an
+//! invariant breaks, and returns whether the input was accepted.
 
 use std::collections::{BTreeMap, VecDeque};
 

@@ -282,7 +282,7 @@ impl Remote {
     }
 }
 
-/// All readable remotes, by name. One that is missing here was removed only if [`check_all`] passes.
+/// All readable remotes, by name. A missing one was removed only if [`check_all`] passes.
 pub fn all(documents: &Documents) -> Vec<Remote> {
     let stored = documents.list();
     stored.filter_map(|(_, read)| read.ok()).collect()

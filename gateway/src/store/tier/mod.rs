@@ -62,8 +62,8 @@ pub(crate) fn is_ours(store: &Store, tier: RemoteId, name: &str) -> bool {
         && remote.is_owned(&root, &store.view.documents())
 }
 
-/// Whether a new copy of a version is a member of a pack. Many parts would make its manifest too long,
-/// and a NAS volume's catalog must stay online.
+/// Whether a new copy of a version is a member of a pack. Many parts would make its manifest too
+/// long, and a NAS volume's catalog must stay online.
 pub(crate) fn is_packed(tier: &Remote, key: &str, record: &ObjectRecord) -> bool {
     record.stored_len() < pack::PACKED_MAX
         && record.parts.len() <= 100

@@ -81,7 +81,7 @@ async fn discard(cluster: Cluster, Json(request): Json<Name>) -> Reply<Name> {
         match found.find(|it| it.key.to_string() == *name) {
             Some(found) => Ok((vec![DocumentEdit::delete(found.key)], ())),
             None => Err(AdminError::not_found(format!(
-                "cannot discard {name:?}: no unreadable setting has that name; see `enfilade doctor`"
+                "cannot discard {name:?}: it is not an unreadable setting; see `enfilade doctor`"
             ))),
         }
     };

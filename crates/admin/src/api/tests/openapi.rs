@@ -273,15 +273,10 @@ async fn the_responses_of_a_cluster_conform() {
         let response = as_root(&admin, &format!("GET {filled}?bucket=photos"), "").await;
         failed.extend((response.status != 200).then(|| format!("{path} {}", response.status)));
     }
-    // This process stores no master keys, the only remote is a tier, and the level is below 3.
+    // This process stores no master keys, and the only remote is a tier.
     assert_eq!(
         failed,
-        [
-            "/keyring 503",
-            "/kms/keys 503",
-            "/remotes/{name} 404",
-            "/token/join 409"
-        ]
+        ["/keyring 503", "/kms/keys 503", "/remotes/{name} 404",]
     );
     server.stop().await;
 }

@@ -142,10 +142,17 @@ fn metadata_on_few_enclosures_bounds_the_protection() {
 
 #[test]
 fn growth_leads_to_a_suggestion_that_prefers_an_existing_class() {
+    let own = Class::new("OWN", "4+2".parse().unwrap(), PoolId::ANY);
     let suggest = |enclosures, edits: Vec<DocumentEdit>| {
-        let mut facts = cluster(enclosures, edits);
+        let settings = BucketStorage {
+            class: Some(own.name.clone()),
+            ..BucketStorage::default()
+        };
+        let first = [own.put(), settings.put(BucketId::new(1))];
+        let mut facts = cluster(enclosures, first.into_iter().chain(edits));
         store(&mut facts, PoolId::ANY, "4+2", &[1, 3, 5, 7, 9, 11], false);
-        status(&facts).class_suggestions.pop()
+        let mut all = status(&facts).class_suggestions.into_iter();
+        all.find(|it| it.class == own.name)
     };
     assert_eq!(suggest(6, vec![]), None);
     let grown = suggest(11, vec![]).unwrap();
@@ -157,9 +164,9 @@ fn growth_leads_to_a_suggestion_that_prefers_an_existing_class() {
     // 6 MiB become 4 MiB times 21/17.
     assert_eq!(grown.saved_bytes / (100 << 10), 10);
 
-    let mut standard = Class::new(STANDARD, "4+2".parse().unwrap(), PoolId::ANY);
-    (standard.intent.nines, standard.compression) = (Some(9), Compression::Zstd);
-    let alike = suggest(11, vec![standard.put()]).unwrap();
+    let mut demanding = own.clone();
+    (demanding.intent.nines, demanding.compression) = (Some(9), Compression::Zstd);
+    let alike = suggest(11, vec![demanding.put()]).unwrap();
     assert_eq!(
         alike.commands[0],
         format!("{add} --nines 9 --compression zstd")
@@ -179,10 +186,9 @@ fn growth_leads_to_a_suggestion_that_prefers_an_existing_class() {
     assert_eq!(suggest(11, converted), None);
 }
 
-/// A cluster at level 4 whose objects have this mean size.
+/// A cluster whose objects have this mean size.
 fn with_objects(chains: &[&[u32]], mean: i64) -> Facts {
     let mut facts = cluster(0, []);
-    facts.view.level = enfilade_meta::api::level::Level::FOURTH.get();
     facts.view.topology = sample::topology(chains);
     store(
         &mut facts,
