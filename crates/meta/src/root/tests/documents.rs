@@ -222,10 +222,10 @@ fn object_lock_needs_versioning_and_keeps_it_enabled() {
 
 /// PROTOCOLS 9.
 #[test]
-fn a_restore_keeps_level_and_documents_and_reuses_no_revision() {
+fn a_restore_reaches_the_floor_keeps_documents_and_reuses_no_revision() {
     let mut old = Root::new();
     old.join(None).unwrap();
-    assert_eq!(restore(&old).view().level, 1);
+    assert_eq!(restore(&old).view().level, 4);
 
     let mut root = root();
     root.join(None).unwrap();
@@ -233,7 +233,7 @@ fn a_restore_keeps_level_and_documents_and_reuses_no_revision() {
     let put = |key| edit([DocumentEdit::put(key, "body")]);
     assert_eq!(root.command(put(user("a"))), DONE);
     let mut restored = restore(&root);
-    assert_eq!(restored.view().level, 2);
+    assert_eq!(restored.view().level, 4);
     let page = |root: &Root, query| documents::page(&root.rows, &query).unwrap();
     let all = |root: &Root| page(root, DocumentQuery::Scan(None)).entries;
     assert_eq!(all(&restored), all(&root));
