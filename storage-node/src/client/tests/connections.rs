@@ -48,6 +48,8 @@ impl Relay {
                     let (mut parts, body) = request.into_parts();
                     let deferred = parts.headers.contains_key("verifier");
                     relay.deferred.lock().push(deferred);
+                    // Hyper's client cannot use a shared connection.
+                    let call = parts.headers.remove("call");
                     parts.uri = format!("http://{to}{}", parts.uri).parse().unwrap();
                     let body = Full::new(body.collect().await.unwrap().to_bytes());
                     let response = client.request(http::Request::from_parts(parts, body)).await;
@@ -55,7 +57,11 @@ impl Relay {
                         relay.losses.fetch_sub(1, SeqCst);
                         return Err("the response is lost");
                     }
-                    Ok(response.unwrap())
+                    let mut response = response.unwrap();
+                    if let Some(call) = call {
+                        response.headers_mut().insert("call", call);
+                    }
+                    Ok(response)
                 }
             });
             let server = hyper::server::conn::http1::Builder::new();
