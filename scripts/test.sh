@@ -4,6 +4,7 @@
 #
 # With --suite, ARGS select no tests: NAME is a make target or a soak stage in tests/suites.txt. Its
 # tests of real processes, which mostly wait for timers, run beside those that mostly compute.
+# Simulations of whole clusters follow in an optimised build, which saves more time than it takes.
 set -euo pipefail
 scripts=$(dirname "${BASH_SOURCE[0]}")
 
@@ -36,7 +37,7 @@ assign() {
     }
     FILENAME == ARGV[1] {
       if (/^#/ || !NF) next
-      if (NF != 4 || $1 !~ /^test(-slow)?$/ || $2 !~ /^tests-/ || $3 !~ /^(waits|computes)$/)
+      if (NF != 4 || $1 !~ /^test(-slow)?$/ || $2 !~ /^tests-/ || $3 !~ /^(waits|computes|simulates)$/)
         fail("malformed row: " $0)
       globs[++rows] = $4
       gsub(/\*/, ".*", $4)
@@ -67,7 +68,7 @@ assigned() {
   mapfile -t skips < <(sed -n "/^$1 /!s/^[a-z]* /--skip=/p" "$logs/.lanes")
   [ "${#filter[@]}" -gt 0 ] || return 0
   [ "${#filter[@]}" -le "${#skips[@]}" ] || filter=("${skips[@]}")
-  RUST_TEST_THREADS=${RUST_TEST_THREADS:-$2} lane "$1" "${@:3}" --tests -- --exact "${filter[@]}"
+  RUST_TEST_THREADS=${RUST_TEST_THREADS:-$2} lane "$1" "${@:3}" -- --exact "${filter[@]}"
 }
 
 suite() {
@@ -82,13 +83,14 @@ suite() {
   assign "$name" <"$logs/.list" >"$logs/.lanes" || return
   cores=$(nproc)
   {
-    assigned waits $((cores + 4)) "$@" || status=$?
+    assigned waits $((cores + 4)) "$@" --tests || status=$?
     if grep -qx doc "$logs/.lanes"; then lane doc "$@" --doc || status=$?; fi
     exit "$status"
   } &
   waiting=$!
-  assigned computes $((cores + 1)) "$@" || status=$?
+  assigned computes $((cores + 1)) "$@" --tests || status=$?
   wait "$waiting" || status=$?
+  assigned simulates "$cores" "$@" --config .cargo/sim.toml --test seeds || status=$?
   return "$status"
 }
 

@@ -61,6 +61,7 @@ case "${*:3}" in
       [[ "$* " == *" --skip=$name "* ]] || tests+=" $name"
     done ;;
   '--tests -- --exact '*) tests=${*:6} ;;
+  '--config .cargo/sim.toml --test seeds -- --exact '*) tests=optimised-${*:9} ;;
 esac
 for name in $tests; do
   [ $name != short ] || meet short unit
@@ -142,6 +143,14 @@ fn each_test_runs_in_one_target_and_one_stage_whatever_fails() {
         assert_eq!(ran.join(" "), expected, "{arguments}: {log}");
         assert_eq!(status, Some(code), "{arguments}: {log}");
     }
+}
+
+#[test]
+fn simulations_run_once_in_their_own_build() {
+    let edit = "sed -i '/test-slow/s/waits/simulates/' tests/suites.txt";
+    let line = format!("{edit}; test.sh --suite test-slow optimised-shorter");
+    let failed = (Some(101), "ran optimised-shorter\n".to_owned());
+    assert_eq!(run(CARGO_WORKSPACE, &line), failed);
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! The fixed seeds of the gate. `make sim` runs many more, in an optimised build.
+//! The fixed seeds of the gate. `make sim` runs many more.
 
 #[expect(dead_code, reason = "only the simulation uses all of it")]
 #[path = "../src/plan.rs"]
