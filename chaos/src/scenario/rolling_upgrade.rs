@@ -29,6 +29,9 @@ pub(super) async fn run(options: &Options) -> anyhow::Result<Verdict> {
     let older = cluster::find(Some(older))?;
     let newer = cluster::find(options.binary.as_deref())?;
     let mut stage = Stage::deploy(options, &older).await?;
+    // As after `cluster create`, the two releases must understand each other over mutual TLS.
+    let ask = stage.cluster.ask_node(1);
+    ask.text(&["cluster", "tls", "enable"]).await?;
     let load = stage.load_every_node();
     stage.hold().await;
     let ids = stage.cluster.ids();
