@@ -128,7 +128,7 @@ impl Job {
     }
 
     /// The edit that stores the job, unless its document has changed.
-    fn put(&self) -> DocumentEdit {
+    pub(super) fn put(&self) -> DocumentEdit {
         let body = serde_json::to_vec(&self.record).expect("a job has only strings and numbers");
         DocumentEdit::put(key(self.id), body).expecting(self.revision)
     }
@@ -264,7 +264,7 @@ fn standing(documents: &Documents, imports: bool) -> Vec<(JobSpec, u64)> {
     }
     jobs.extend(newest(WATERMARKS).map(|rules| (JobSpec::Watermarks, rules)));
     jobs.extend(spill_revision(documents).map(|revision| (JobSpec::Spill, revision)));
-    if inline::cold_days(documents).is_some() {
+    if inline::cold_days(documents) != Ok(None) {
         jobs.push((JobSpec::Inline, newest(inline::KIND).unwrap_or(0)));
     }
     let mut queues = Vec::new();
@@ -359,68 +359,6 @@ pub async fn submit_within(
     let outcome = edit(metadata, env, edits).await?;
     outcome.map_err(|refusal| failed(refusal.to_string()))?;
     Ok(id)
-}
-
-/// Like [`submit_with`], and cancels the `earlier` jobs in the same command. Returns `None`, and
-/// changes nothing, if any document has changed since `documents`.
-///
-/// # Errors
-/// As for [`submit`].
-pub async fn supersede(
-    metadata: &dyn MetadataClient,
-    env: &Env,
-    documents: &Documents,
-    earlier: &[JobId],
-    spec: JobSpec,
-    edits: Vec<DocumentEdit>,
-) -> Result<Option<JobId>, JobError> {
-    let ids = replace(metadata, env, documents, earlier, vec![spec], edits).await?;
-    Ok(ids.and_then(|mut ids| ids.pop()))
-}
-
-/// Like [`supersede`], with any number of new jobs.
-pub(crate) async fn replace(
-    metadata: &dyn MetadataClient,
-    env: &Env,
-    documents: &Documents,
-    earlier: &[JobId],
-    specs: Vec<JobSpec>,
-    mut edits: Vec<DocumentEdit>,
-) -> Result<Option<Vec<JobId>>, JobError> {
-    let (kind, now_ms) = (specs.last().map(JobSpec::kind), env.clock.wall_ms());
-    let partitions = match earlier.is_empty() {
-        true => Vec::new(),
-        false => metadata.work().status().await?,
-    };
-    let ended = stored(documents).filter(|job| earlier.contains(&job.id));
-    edits.extend(ended.map(|job| job.end(JobState::Cancelled, None, &partitions, now_ms)));
-    let mut ids = Vec::new();
-    for spec in specs {
-        let id = JobId(env.random.next_u64() % SUBMITTED_END);
-        edits.push(Job::new(id, spec, now_ms).put());
-        ids.push(id);
-    }
-    let expected = Some(documents.revision());
-    let command = RootCommand::EditDocuments { edits, expected };
-    let request = RequestId::new(env.random.next_u128());
-    match metadata.root(request, command).await? {
-        Ok(_) => {}
-        Err(RootRefusal::StaleDocument) => return Ok(None),
-        Err(refusal) => {
-            let text = match kind {
-                Some(kind) => format!("cannot submit the {kind} job: {refusal}"),
-                None => format!("cannot store the setting: {refusal}"),
-            };
-            return Err(JobError::Failed(text));
-        }
-    }
-    for job in earlier {
-        // Its tasks also stop when their gateways see the cancellation.
-        if let Err(error) = close(metadata, *job, &partitions).await {
-            tracing::debug!(kind, %error, "failed to close the tasks of a superseded job");
-        }
-    }
-    Ok(Some(ids))
 }
 
 /// An operator's change to a job.

@@ -21,6 +21,7 @@ mod pace;
 mod progress;
 pub(crate) mod read_only;
 pub(crate) mod relocation;
+mod replacement;
 mod report;
 mod room;
 mod runner;
@@ -44,15 +45,16 @@ use futures::future::BoxFuture;
 pub use self::aside::{AsideEntry, discard_events, failing_queues, retry_entries, set_aside};
 pub(crate) use self::bill::Charge;
 pub use self::bill::{Bill, Cost, Costs};
+pub(crate) use self::catalog::edit;
 pub use self::catalog::{
     Control, JobState, control, set_budget, submit, submit_with, submit_within, submitted_name,
-    supersede, unfinished,
+    unfinished,
 };
-pub(crate) use self::catalog::{edit, replace};
 pub use self::error::JobError;
 pub(crate) use self::metrics::JobMetrics;
 pub(crate) use self::pace::{ClientRequest, Pacer};
 pub use self::progress::Progress;
+pub use self::replacement::Replacement;
 pub use self::report::{
     Backlog, JobReport, TaskPhase, TaskReport, costs, id_of, pause_cause, paused, report, reports,
 };

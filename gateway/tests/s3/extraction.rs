@@ -11,9 +11,11 @@ use enfilade_gateway::jobs::{
     self, Control, JobError, JobReport, JobRunner, JobSpec, JobState, MoveAction,
 };
 use enfilade_meta::api::command::PartitionCommand;
+use enfilade_meta::api::document::Documents;
 use enfilade_meta::api::extracted::{Extracted, FieldValue};
 use enfilade_meta::api::work::{JobId, Queue, TaskOp};
 use enfilade_meta::call::{Answer, Call as MetadataCall, WorkAnswer};
+use enfilade_meta::client::documents::DocumentCache;
 use enfilade_meta::env::Env;
 use enfilade_meta::testing::{FaultyMetadata, Turn, until};
 use tokio::sync::Barrier;
@@ -65,15 +67,17 @@ impl Fixture {
     }
 
     async fn change_extraction(&self, change: Change) -> Result<Vec<JobId>, JobError> {
-        loop {
-            self.cluster.refresh().await;
-            let (documents, env) = (self.cluster.gateway.view().documents(), Env::real());
-            let applied = change.apply(&*self.cluster.metadata, &env, &documents, self.bucket());
-            if let Some(jobs) = applied.await? {
-                self.cluster.refresh().await;
-                return Ok(jobs.backfill.into_iter().chain(jobs.removal).collect());
-            }
-        }
+        let (metadata, env) = (&*self.cluster.metadata, &Env::real());
+        let decide = |documents: Arc<Documents>| async move {
+            let planned = change.plan(metadata, env, &documents, self.bucket()).await;
+            planned.map_err(Box::<dyn std::error::Error>::from)
+        };
+        let cache = DocumentCache::new(self.cluster.metadata.clone());
+        let updated = cache.update(env, decide).await;
+        let (jobs, replacement) = updated.map_err(|it| *it.downcast::<JobError>().unwrap())?;
+        replacement.finish(metadata).await;
+        self.cluster.refresh().await;
+        Ok(jobs.backfill.into_iter().chain(jobs.removal).collect())
     }
 
     /// Changes the setting, and waits for the one job that this starts.

@@ -323,7 +323,7 @@ async fn a_second_conversion_returns_the_blobs_that_the_first_has_moved() {
     assert_eq!(placement(&cluster, "key").await, "STANDARD 3+3 4+2");
     assert!(client.get("/data/key").await.body == parts.concat());
     let (documents, env) = (cluster.gateway.view().documents(), Env::real());
-    let earlier = [first];
+    let earlier = vec![first];
     let bucket = at(&cluster, "").bucket;
     let spec = JobSpec::Reencode {
         bucket,
@@ -331,8 +331,12 @@ async fn a_second_conversion_returns_the_blobs_that_the_first_has_moved() {
         all: false,
     };
     let edits = vec![BucketStorage::default().put(bucket)];
-    let second = jobs::supersede(&*cluster.metadata, &env, &documents, &earlier, spec, edits);
-    let second = second.await.unwrap().unwrap();
+    let metadata = &*cluster.metadata;
+    let planned = jobs::Replacement::plan(metadata, &env, &documents, earlier, vec![spec], edits);
+    let (edits, replacement) = planned.await.unwrap();
+    cluster.edit(edits).await;
+    replacement.finish(metadata).await;
+    let second = replacement.started[0];
     assert_eq!(finish(&cluster, second).await.objects, 1);
     let first = cluster.job_until(first, |job| job.state.has_ended()).await;
     assert_eq!(first.state, JobState::Cancelled);

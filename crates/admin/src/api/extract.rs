@@ -8,6 +8,7 @@ use std::time::Duration;
 use axum::extract::{FromRequest, FromRequestParts, Path, Request};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
+use enfilade_gateway::jobs::Replacement;
 use enfilade_meta::api::MetadataClient;
 use enfilade_meta::api::document::DocumentEdit;
 use enfilade_meta::api::document::Documents;
@@ -189,6 +190,11 @@ impl Cluster {
     {
         let (cache, env) = (self.admin.documents()?, Env::real());
         timeout(UPDATE_TIMEOUT, cache.update(&env, decide)).await?
+    }
+
+    /// Finishes a replacement that has been committed. It takes effect even if this times out.
+    pub(super) async fn finish(&self, replacement: &Replacement) {
+        let _timed_out = timeout(FACTS_TIMEOUT, replacement.finish(&*self.metadata)).await;
     }
 
     /// Gathers the cluster state from the metadata service, with volume totals only.

@@ -1,12 +1,12 @@
 //! A change to the extraction setting of a bucket, and the jobs that it starts and ends.
 
 use enfilade_meta::api::MetadataClient;
-use enfilade_meta::api::document::{DocumentKey, Documents};
+use enfilade_meta::api::document::{DocumentEdit, DocumentKey, Documents};
 use enfilade_meta::api::work::JobId;
 use enfilade_meta::env::Env;
 use enfilade_placement::BucketId;
 
-use crate::jobs::{self, JobError, JobSpec};
+use crate::jobs::{self, JobError, JobSpec, Replacement};
 use crate::store::rules::extraction::{KIND, Setting};
 
 /// An operator's change to a [`Setting`]. `None` keeps a value.
@@ -21,18 +21,17 @@ pub struct Change {
 }
 
 impl Change {
-    /// Stores the setting, and starts and cancels its jobs in the same command. Returns the new
-    /// jobs. Returns `None`, and changes nothing, if any document has changed since `documents`.
+    /// The edits that store the setting and start and cancel its jobs, and the new jobs.
     ///
     /// # Errors
-    /// `Failed` for [`Self::again`] while extraction is off; otherwise as [`jobs::submit`].
-    pub async fn apply(
+    /// `Failed` for [`Self::again`] while extraction is off; otherwise as [`Replacement::plan`].
+    pub async fn plan(
         self,
         metadata: &dyn MetadataClient,
         env: &Env,
         documents: &Documents,
         bucket: BucketId,
-    ) -> Result<Option<Jobs>, JobError> {
+    ) -> Result<(Vec<DocumentEdit>, (Jobs, Replacement)), JobError> {
         let old = Setting::of(documents, bucket)?;
         let new = Setting {
             enabled: self.enabled.unwrap_or(old.enabled),
@@ -49,7 +48,7 @@ impl Change {
         let was_set = documents.get(&DocumentKey::bucket(bucket, KIND)).is_some();
         let removes = was_set && self.encrypted == Some(false);
         if new == old && !backfills && !removes {
-            return Ok(Some(Jobs::default()));
+            return Ok(Default::default());
         }
         let (backfill, removal) = (
             JobSpec::Extract { bucket },
@@ -62,11 +61,13 @@ impl Change {
         let earlier: Vec<_> = earlier.into_iter().map(|(id, _)| id).collect();
         let specs = [backfills.then_some(backfill), removes.then_some(removal)];
         let (specs, edits) = (specs.into_iter().flatten().collect(), vec![new.put(bucket)]);
-        let started = jobs::replace(metadata, env, documents, &earlier, specs, edits).await?;
-        Ok(started.map(|ids| Jobs {
-            backfill: ids.first().copied().filter(|_| backfills),
-            removal: ids.last().copied().filter(|_| removes),
-        }))
+        let planned = Replacement::plan(metadata, env, documents, earlier, specs, edits);
+        let (edits, replacement) = planned.await?;
+        let jobs = Jobs {
+            backfill: replacement.started.first().copied().filter(|_| backfills),
+            removal: replacement.started.last().copied().filter(|_| removes),
+        };
+        Ok((edits, (jobs, replacement)))
     }
 }
 

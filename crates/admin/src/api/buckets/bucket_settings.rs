@@ -1,10 +1,12 @@
 //! The settings of a bucket, and the start of the jobs that apply them to its existing objects.
 
+use std::sync::Arc;
+
 use enfilade_gateway::extraction::{Change, Jobs, Setting};
-use enfilade_gateway::jobs::{self, JobSpec};
+use enfilade_gateway::jobs::{self, JobSpec, Replacement};
 use enfilade_meta::api::class::{BucketStorage, ClassCatalog, STANDARD};
 use enfilade_meta::api::document::Documents;
-use enfilade_meta::api::root::{RootCommand, RootRefusal};
+use enfilade_meta::api::root::RootCommand;
 use enfilade_meta::api::work::JobId;
 use enfilade_meta::env::Env;
 use enfilade_placement::BucketId;
@@ -17,9 +19,6 @@ use crate::api::extract::{Cluster, Json, Param};
 use crate::api::hardware::classes;
 use crate::health::FACTS_TIMEOUT;
 use crate::model::bucket_settings::{BucketSettings, EstimateRequest, SetBucket};
-
-/// The most attempts of a change while other documents keep changing.
-const ATTEMPTS_MAX: usize = 8;
 
 pub(super) async fn show(Param(name): Param<String>, cluster: Cluster) -> Reply<BucketSettings> {
     Ok(Json(describe(&cluster, name).await?))
@@ -64,24 +63,17 @@ pub(super) async fn set(
 /// Stores the extraction setting together with its jobs. Returns those.
 async fn set_extraction(cluster: &Cluster, name: &str, change: Change) -> Result<Jobs, AdminError> {
     let view = timeout(FACTS_TIMEOUT, cluster.view()).await??;
-    let (bucket, env) = (bucket_id(&view, name)?, Env::real());
+    let bucket = bucket_id(&view, name)?;
     if view.is_recovering() {
         return Err(jobs::JobError::Interrupted.into());
     }
-    for _ in 0..ATTEMPTS_MAX {
-        let documents = cluster.documents().await?;
-        let applied = change.apply(&*cluster.metadata, &env, &documents, bucket);
-        if let Some(started) = timeout(FACTS_TIMEOUT, applied).await?? {
-            return Ok(started);
-        }
-    }
-    Err(contended(name))
-}
-
-fn contended(name: &str) -> AdminError {
-    AdminError::unavailable(format!(
-        "cannot change bucket {name}: the cluster's settings kept changing; retry"
-    ))
+    let decide = |documents: Arc<Documents>| async move {
+        let (metadata, env) = (&*cluster.metadata, Env::real());
+        Ok(change.plan(metadata, &env, &documents, bucket).await?)
+    };
+    let (started, replacement) = cluster.update(decide).await?;
+    cluster.finish(&replacement).await;
+    Ok(started)
 }
 
 /// Stores the settings. A class is stored together with the job that converts the bucket to it,
@@ -92,7 +84,7 @@ async fn set_storage(
     request: &SetBucket,
 ) -> Result<Option<JobId>, AdminError> {
     let view = timeout(FACTS_TIMEOUT, cluster.view()).await??;
-    let (bucket, all, env) = (bucket_id(&view, name)?, request.all, Env::real());
+    let (bucket, all) = (bucket_id(&view, name)?, request.all);
     if let Some(class) = request.class.clone() {
         if view.is_recovering() {
             return Err(jobs::JobError::Interrupted.into());
@@ -108,39 +100,30 @@ async fn set_storage(
             return Err(AdminError::conflict(refusal));
         }
     }
-    for _ in 0..ATTEMPTS_MAX {
-        let documents = cluster.documents().await?;
+    let profile = view.profile;
+    let decide = |documents: Arc<Documents>| async move {
         let mut storage = BucketStorage::of(&documents, bucket)?;
         storage.compression = request.compression.map_or(storage.compression, Into::into);
         storage.compress_encrypted =
             (request.compress_encrypted).unwrap_or(storage.compress_encrypted);
         let Some(class) = request.class.clone() else {
-            let (edits, revision) = (vec![storage.put(bucket)], Some(documents.revision()));
-            let edited = cluster.admin.documents()?.edit(&env, edits, revision);
-            match timeout(FACTS_TIMEOUT, edited).await?? {
-                Err(RootRefusal::StaleDocument) => continue,
-                outcome => return Ok(outcome.map(|_| None)?),
-            }
+            return Ok((vec![storage.put(bucket)], Replacement::default()));
         };
         // The class may have been removed since the estimate.
-        let catalog = view
-            .profile
-            .map(|profile| ClassCatalog::new(&documents, profile));
+        let catalog = profile.map(|profile| ClassCatalog::new(&documents, profile));
         if catalog.is_none_or(|catalog| catalog.get(&class).is_none()) {
             return Err(classes::unknown(&class));
         }
         storage.class = Some(class.clone()).filter(|class| class != STANDARD);
-        let (spec, edits) = (
-            JobSpec::Reencode { bucket, class, all },
-            vec![storage.put(bucket)],
-        );
         let earlier = conversions(&documents, bucket);
-        let started = jobs::supersede(&*cluster.metadata, &env, &documents, &earlier, spec, edits);
-        if let Some(id) = timeout(FACTS_TIMEOUT, started).await?? {
-            return Ok(Some(id));
-        }
-    }
-    Err(contended(name))
+        let specs = vec![JobSpec::Reencode { bucket, class, all }];
+        let edits = vec![storage.put(bucket)];
+        let (metadata, env) = (&*cluster.metadata, Env::real());
+        Ok(Replacement::plan(metadata, &env, &documents, earlier, specs, edits).await?)
+    };
+    let replacement = cluster.update(decide).await?;
+    cluster.finish(&replacement).await;
+    Ok(replacement.started.first().copied())
 }
 
 /// The conversions of a bucket that are running or paused.

@@ -1,9 +1,11 @@
 //! Replaces the default class by a wider one, and converts the buckets that follow it.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
-use enfilade_gateway::jobs::{self, JobSpec};
+use enfilade_gateway::jobs::{self, JobSpec, Replacement};
 use enfilade_meta::api::class::{BucketStorage, Class, STANDARD};
+use enfilade_meta::api::document::{DocumentEdit, Documents};
 use enfilade_meta::api::work::JobId;
 use enfilade_meta::env::Env;
 use enfilade_placement::Profile;
@@ -19,9 +21,6 @@ use crate::model::classes::{WidenClass, Widening};
 use crate::status::Facts;
 use crate::status::classes::ClassReview;
 
-/// The concurrent changes after which a request gives up.
-const ATTEMPTS: usize = 32;
-
 /// Asking for the present default again resumes a conversion that was cancelled or has failed.
 pub(super) async fn widen(cluster: Cluster, Json(request): Json<WidenClass>) -> Reply<Widening> {
     request
@@ -31,49 +30,61 @@ pub(super) async fn widen(cluster: Cluster, Json(request): Json<WidenClass>) -> 
         .transpose()?;
     let profile = request.profile.as_deref().map(str::parse::<Profile>);
     let profile = profile.transpose().map_err(AdminError::bad_request)?;
-    let (mut facts, env) = (gather(&cluster).await?, Env::real());
+    let decide = |documents| plan(&cluster, documents, &request, profile);
+    let (mut widening, job, replacement) = cluster.update(decide).await?;
+    cluster.finish(&replacement).await;
+    if let Some(id) = job {
+        widening.job = Some(describe(&cluster, id).await?);
+    }
+    Ok(Json(widening))
+}
+
+/// The edits of a widening, its effect and its job. A dry run has neither edits nor a job.
+async fn plan(
+    cluster: &Cluster,
+    documents: Arc<Documents>,
+    request: &WidenClass,
+    profile: Option<Profile>,
+) -> Result<(Vec<DocumentEdit>, (Widening, Option<JobId>, Replacement)), AdminError> {
+    let mut facts = gather(cluster).await?;
+    facts.documents = documents;
     if facts.view.is_recovering() {
         return Err(jobs::JobError::Interrupted.into());
     }
-    for _ in 0..ATTEMPTS {
-        facts.documents = cluster.documents().await?;
-        let (class, mut widening) = {
-            let review = review(&cluster, &facts)?;
-            let class = design(&facts, &review, &request, profile).map_err(|cause| {
-                AdminError::conflict(format!("cannot widen the default class: {cause}"))
-            })?;
-            let widening = Widening {
-                before: review.outlook(review.catalog.default_class()),
-                after: review.outlook(&class),
-                buckets: 0,
-                rewrite_bytes: 0,
-                job: None,
-            };
-            (class, widening)
+    let (buckets, rewrite_bytes) = followers(cluster, &facts).await?;
+    let (class, widening) = {
+        let review = review(cluster, &facts)?;
+        let class = design(&facts, &review, request, profile).map_err(|cause| {
+            AdminError::conflict(format!("cannot widen the default class: {cause}"))
+        })?;
+        let widening = Widening {
+            before: review.outlook(review.catalog.default_class()),
+            after: review.outlook(&class),
+            buckets,
+            rewrite_bytes,
+            job: None,
         };
-        (widening.buckets, widening.rewrite_bytes) = followers(&cluster, &facts).await?;
-        if request.dry_run {
-            return Ok(Json(widening));
-        }
-        let earlier = conversions(&facts);
-        let started = match earlier.first() {
-            Some(id) if widening.before.class == class.name => Some(*id),
-            _ => {
-                let edits = vec![class.put(), class.make_default()];
-                let spec = JobSpec::Widen { class: class.name };
-                let (metadata, documents) = (&*cluster.metadata, &facts.documents);
-                let started = jobs::supersede(metadata, &env, documents, &earlier, spec, edits);
-                timeout(FACTS_TIMEOUT, started).await??
-            }
-        };
-        if let Some(id) = started {
-            widening.job = Some(describe(&cluster, id).await?);
-            return Ok(Json(widening));
-        }
+        (class, widening)
+    };
+    if request.dry_run {
+        return Ok((Vec::new(), (widening, None, Replacement::default())));
     }
-    Err(AdminError::unavailable(
-        "cannot widen the default class: the configuration keeps changing; retry shortly",
-    ))
+    let earlier = conversions(&facts);
+    if let Some(&running) = earlier.first()
+        && widening.before.class == class.name
+    {
+        return Ok((
+            Vec::new(),
+            (widening, Some(running), Replacement::default()),
+        ));
+    }
+    let edits = vec![class.put(), class.make_default()];
+    let specs = vec![JobSpec::Widen { class: class.name }];
+    let (metadata, env) = (&*cluster.metadata, Env::real());
+    let planned = Replacement::plan(metadata, &env, &facts.documents, earlier, specs, edits);
+    let (edits, replacement) = planned.await?;
+    let job = replacement.started.first().copied();
+    Ok((edits, (widening, job, replacement)))
 }
 
 /// The next default class, which has the pool and the compression of the present one.
