@@ -25,7 +25,7 @@ impl Backoff {
         self.first.saturating_mul(factor).min(self.longest)
     }
 
-    /// What [`Self::failed`] returns next.
+    /// The pause that the next failure will cause.
     pub fn upcoming(&self) -> Duration {
         self.after(self.failures)
     }

@@ -10,6 +10,7 @@ use enfilade_meta::api::document::{DocumentKey, Documents};
 use enfilade_meta::api::root::Bucket;
 use parking_lot::RwLock;
 
+use crate::store::remotes::Remote;
 use crate::store::{Store, StoreResult};
 
 /// The parsed form of the documents that requests have used.
@@ -78,6 +79,15 @@ impl Store {
     /// When the document does not parse. Treating it as absent could lift a restriction.
     pub(crate) fn config<T: TypedDocument>(&self, bucket: &Bucket) -> StoreResult<Option<Arc<T>>> {
         let key = DocumentKey::bucket(bucket.id, T::KIND);
+        Ok(self.configs.get(&self.view.documents(), key)?)
+    }
+
+    /// The remote that a configuration names; `None` if it has been removed.
+    ///
+    /// # Errors
+    /// When its document does not parse.
+    pub(crate) fn destination(&self, name: &str) -> StoreResult<Option<Arc<Remote>>> {
+        let key = DocumentKey::cluster(Remote::KIND, name);
         Ok(self.configs.get(&self.view.documents(), key)?)
     }
 }

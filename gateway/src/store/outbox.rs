@@ -82,8 +82,8 @@ pub(crate) enum Change<'a> {
 /// The messages of a write to `bucket`, which has the current settings.
 ///
 /// # Errors
-/// When the replication rules do not parse, because the write would not be replicated, or when
-/// only the bucket's NAS volume may make the change.
+/// When a setting for replication or events does not parse, because their messages would be lost,
+/// or when only the bucket's NAS volume may make the change.
 pub(super) fn messages(
     store: &Store,
     bucket: &Bucket,
@@ -139,7 +139,7 @@ impl Outbox<'_> {
                     Creation::Copy => "ObjectCreated:Copy",
                     Creation::Multipart => "ObjectCreated:CompleteMultipartUpload",
                 };
-                self.notify(event, Some(extensions.class_name()));
+                self.notify(event, Some(extensions.class_name()))?;
             }
             // It is not new, and has no local data to place or re-encode. A backfill replicates it.
             Change::Adopted(extensions) => self.extract(extensions),
@@ -160,18 +160,18 @@ impl Outbox<'_> {
                 if deletion.is_replicated {
                     self.replicate(replicated)?;
                 }
-                self.notify(event, None);
+                self.notify(event, None)?;
             }
             // As in S3, each site expires versions by its own rules.
             Change::Expired(Position::Current) if is_versioned => {
-                self.notify("LifecycleExpiration:DeleteMarkerCreated", None);
+                self.notify("LifecycleExpiration:DeleteMarkerCreated", None)?;
             }
-            Change::Expired(_) => self.notify("LifecycleExpiration:Delete", None),
+            Change::Expired(_) => self.notify("LifecycleExpiration:Delete", None)?,
             Change::Amended(record, change) => self.amend(record, change, "ObjectTagging:Put")?,
             Change::Untagged(record, change) => {
                 self.amend(record, change, "ObjectTagging:Delete")?
             }
-            Change::Transitioned(class) => self.notify(TRANSITION, Some(class)),
+            Change::Transitioned(class) => self.notify(TRANSITION, Some(class))?,
             Change::ReadRecalls => self.queue(Queue::Recalls, b"recall"),
             Change::Requeued(remote, intent) => self.messages.push(intent.message(remote, None)),
             Change::ExtractionFailed => self.queue(Queue::ExtractionRetries, b""),
@@ -199,7 +199,7 @@ impl Outbox<'_> {
                 if is_replicated {
                     self.replicate(Replicated::Tags(tags))?;
                 }
-                self.notify(tag_event, None);
+                self.notify(tag_event, None)?;
             }
             Amendment::LegalHold(_) | Amendment::Retention { .. } if is_requested => {
                 self.messages.extend(lifts(self.store, record));
@@ -207,16 +207,16 @@ impl Outbox<'_> {
                     self.replicate(Replicated::Lock(&record.attributes.tags))?;
                 }
             }
-            Amendment::Extension(_) if is_requested => self.notify("ObjectAcl:Put", None),
+            Amendment::Extension(_) if is_requested => self.notify("ObjectAcl:Put", None)?,
             Amendment::Restore(restore) if is_requested => {
-                self.notify("ObjectRestore:Post", None);
+                self.notify("ObjectRestore:Post", None)?;
                 if let Some(Restore::Requested { .. }) = restore {
                     self.queue(Queue::Recalls, b"");
                 }
             }
             Amendment::Attach { .. } => {
                 if record.residency().restore.is_some() {
-                    self.notify("ObjectRestore:Completed", None);
+                    self.notify("ObjectRestore:Completed", None)?;
                 }
                 self.reencode(record.extensions());
             }
@@ -224,7 +224,7 @@ impl Outbox<'_> {
                 state: Some(ReplicationState::Failed),
                 ..
             } => {
-                self.notify("Replication:OperationFailedReplication", None);
+                self.notify("Replication:OperationFailedReplication", None)?;
             }
             Amendment::Tags(_)
             | Amendment::DatedTags { .. }
@@ -288,20 +288,20 @@ impl Outbox<'_> {
     }
 
     /// `class` is the storage class or tier that the version was written or moved to.
-    fn notify(&mut self, name: &str, class: Option<&str>) {
+    fn notify(&mut self, name: &str, class: Option<&str>) -> StoreResult<()> {
         let (store, bucket) = (self.store, self.bucket);
-        // An unreadable configuration has been logged, and is no reason to refuse a write.
-        let Ok(Some(subscriptions)) = store.config::<Subscriptions>(bucket) else {
-            return;
+        let Some(subscriptions) = store.config::<Subscriptions>(bucket)? else {
+            return Ok(());
         };
         for webhook in subscriptions.webhooks() {
             if let Some(subscription) = subscriptions.find(webhook, name, self.key)
-                && let Some(remote) = store.remotes.named(webhook)
+                && let Some(remote) = store.destination(webhook)?
             {
                 let event = Event::new(store, bucket, name, &subscription.id, self.origin, class);
                 let (queue, body) = (Queue::Notifications(remote.id), event.encode());
                 self.messages.push(Message { queue, body });
             }
         }
+        Ok(())
     }
 }

@@ -10,7 +10,7 @@ use crate::store::nas;
 use crate::store::quota::Quota;
 use crate::store::remotes::Remote;
 use crate::store::rules::{
-    encryption, extraction, inline, lifecycle, notification, replication, tiering,
+    Day, encryption, extraction, inline, lifecycle, notification, replication, tiering,
 };
 use crate::tasks::import::live;
 use crate::tasks::tiering::rules::Allowance;
@@ -22,6 +22,7 @@ pub fn unreadable_documents(documents: &Documents) -> Vec<Unreadable> {
     let checks = [
         Documents::unreadable::<Allowance>,
         Documents::unreadable::<BucketStorage>,
+        Documents::unreadable::<Day>,
         Documents::unreadable::<live::Record>,
         Documents::unreadable::<OidcProxy>,
         Documents::unreadable::<QosPolicy>,

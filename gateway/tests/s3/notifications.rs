@@ -8,6 +8,7 @@ use bytes::Bytes;
 use enfilade_gateway::jobs::{self, JobReport, JobSpec};
 use enfilade_iam::{User, directory};
 use enfilade_meta::api::class::Compression;
+use enfilade_meta::api::document::{DocumentEdit, DocumentKey};
 use enfilade_meta::api::residency::RemoteId;
 use enfilade_meta::api::work::Queue;
 use enfilade_meta::env::Env;
@@ -253,6 +254,33 @@ async fn an_event_that_fails_delays_only_the_later_ones_of_its_key_even_after_a_
         "ObjectCreated:Put",
     ];
     assert_eq!(webhook.all("/eventName")[301..], events);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_unreadable_setting_fails_the_writes_whose_events_would_be_lost() {
+    let (cluster, client, _) = start().await;
+    assert_eq!(client.send(subscribe("HOOK")).await.status, 200);
+    let other = cluster.bucket("other").await;
+    let bucket = cluster.gateway.view().root().buckets["bucket"].id;
+    for key in [
+        DocumentKey::bucket(bucket, "notification"),
+        DocumentKey::cluster("remote", "HOOK"),
+    ] {
+        let documents = cluster.gateway.view().documents();
+        let intact = documents.get(&key).unwrap().body.clone();
+        let put = |path| call("PUT", path).body("text");
+
+        cluster
+            .edit(vec![DocumentEdit::put(key.clone(), "{")])
+            .await;
+        cluster.refresh().await;
+        assert_eq!(client.send(put("/bucket/in")).await.status, 500, "{key}");
+        assert_eq!(other.send(put("/other/in")).await.status, 200);
+
+        cluster.edit(vec![DocumentEdit::put(key, intact)]).await;
+        cluster.refresh().await;
+        assert_eq!(client.send(put("/bucket/in")).await.status, 200);
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -109,7 +109,8 @@ fn format_settings(tuning: &Tuning) -> String {
         Some(InlineDays::After(days)) => {
             format!("after {}", counted(days, "day", "days"))
         }
-        Some(InlineDays::Off) | None => "off".to_owned(),
+        Some(InlineDays::Off) => "off".to_owned(),
+        None => "unreadable; see `enfilade doctor`".to_owned(),
     };
     let lines = [
         ("annual drive failures", percent(tuning.drive_failures_ppm)),

@@ -87,14 +87,14 @@ impl RequestContext {
     /// body has `len` bytes of object data.
     ///
     /// # Errors
-    /// `SlowDown` when the wait or the queue is too long.
+    /// `SlowDown` when the wait or the queue is too long; 500 when a policy does not parse.
     pub(crate) async fn await_qos(&mut self, backend: &Backend, len: u64) -> S3Result<()> {
         // A role is not a user, even if it has the name of one.
         let user = self
             .caller()
             .filter(|one| one.arn().starts_with("arn:aws:iam:"));
         let bucket = self.admitted.as_ref().map(|bucket| bucket.id);
-        self.extras.pass = backend.qos.pass(user.map(Caller::name), bucket);
+        self.extras.pass = backend.qos.pass(user.map(Caller::name), bucket)?;
         Ok(self.extras.pass.admit(len).await?)
     }
 

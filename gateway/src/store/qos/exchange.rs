@@ -100,7 +100,7 @@ impl Exchange {
             tenant.set_policy(policy, self.gateways, now);
             tenant
         });
-        let has_policies = tenants.iter().next().is_some();
+        let has_policies = tenants.iter().next().is_some() || !tenants.unreadable.is_empty();
         (self.shared.tenants).store(has_policies.then(|| Arc::new(tenants)));
         for (name, tenant) in before {
             // Releases the requests that wait for the removed policy.
@@ -119,18 +119,14 @@ impl Exchange {
         mut tenant: impl FnMut(String, QosPolicy) -> Arc<Tenant>,
     ) -> (Tenants, bool) {
         let (mut tenants, mut is_complete, mut has_shares) = (Tenants::default(), true, false);
-        // Refusing a tenant's requests would be worse than exceeding its limit.
-        let read = |key| {
-            let log = |error| tracing::error!(%error, "a QoS policy is not enforced");
-            documents
-                .read_at::<QosPolicy>(key)
-                .map_err(log)
-                .ok()
-                .flatten()
-        };
         for (subject, _) in Subject::all(documents, QOS) {
-            let Some(policy) = read(subject.key(QOS)) else {
-                continue;
+            let policy = match documents.read_at::<QosPolicy>(subject.key(QOS)) {
+                Ok(Some(policy)) => policy,
+                Ok(None) => continue,
+                Err(error) => {
+                    tenants.unreadable.push((subject, error));
+                    continue;
+                }
             };
             has_shares |= policy.share.is_some();
             match subject {
@@ -147,7 +143,13 @@ impl Exchange {
                 },
             }
         }
-        let jobs = read(BuiltIn::Jobs.key());
+        // Jobs make the copies that protect data, so they go on without their policy.
+        let jobs = documents
+            .read_at(BuiltIn::Jobs.key())
+            .unwrap_or_else(|error| {
+                tracing::error!(%error, "the QoS policy of the jobs is not enforced");
+                None
+            });
         tenants.jobs = jobs.map(|policy| tenant(BuiltIn::Jobs.name().to_owned(), policy));
         tenants.others = has_shares.then(|| tenant(OTHERS.to_owned(), QosPolicy::default()));
         (tenants, is_complete)

@@ -19,6 +19,7 @@ use std::sync::atomic::Ordering;
 
 use arc_swap::ArcSwapOption;
 use enfilade_meta::api::MetadataClient;
+use enfilade_meta::api::document::Unreadable;
 use enfilade_meta::api::qos::BuiltIn;
 use enfilade_meta::env::Env;
 use enfilade_meta::workers::Supervisor;
@@ -33,6 +34,8 @@ use self::pass::WaitingRoom;
 pub(crate) use self::pass::{Pass, Throttled};
 use self::tenant::Tenant;
 use crate::path::view::View;
+use crate::store::StoreResult;
+use crate::store::subject::Subject;
 
 /// The tenants of a gateway, and the worker that keeps their rates up to date.
 pub(crate) struct Qos {
@@ -55,12 +58,22 @@ struct Tenants {
     jobs: Option<Arc<Tenant>>,
     /// All work that counts in no share. `None` while no bucket or user has a share.
     others: Option<Arc<Tenant>>,
+    /// The buckets and users whose policies do not parse.
+    unreadable: Vec<(Subject, Unreadable)>,
 }
 
 impl Tenants {
     fn iter(&self) -> impl Iterator<Item = &Arc<Tenant>> {
         let named = self.buckets.values().chain(self.users.values());
         named.chain(&self.jobs).chain(&self.others)
+    }
+
+    fn check_readable(&self, user: Option<&str>, bucket: Option<BucketId>) -> StoreResult<()> {
+        let found = self.unreadable.iter().find(|(subject, _)| match subject {
+            Subject::User(name) => user == Some(name.as_str()),
+            Subject::Bucket(id) => bucket == Some(*id),
+        });
+        found.map_or(Ok(()), |(_, error)| Err(error.clone().into()))
     }
 }
 
@@ -95,11 +108,17 @@ impl Qos {
     }
 
     /// The pass of an authorized request of a `user`, by name, on a `bucket`.
-    pub(crate) fn pass(&self, user: Option<&str>, bucket: Option<BucketId>) -> Pass {
-        self.pass_of(|tenants| {
+    ///
+    /// # Errors
+    /// When the policy of either does not parse.
+    pub(crate) fn pass(&self, user: Option<&str>, bucket: Option<BucketId>) -> StoreResult<Pass> {
+        if let Some(tenants) = self.shared.tenants.load().as_deref() {
+            tenants.check_readable(user, bucket)?;
+        }
+        Ok(self.pass_of(|tenants| {
             let user = user.and_then(|name| tenants.users.get(name));
             [user, bucket.and_then(|id| tenants.buckets.get(&id))]
-        })
+        }))
     }
 
     /// The pass of a job's step.

@@ -18,7 +18,6 @@ use tokio::time::{Instant, sleep};
 use super::pass::WAIT_MAX;
 use super::*;
 use crate::path::settings::ViewSettings;
-use crate::store::subject::Subject;
 
 const MIB: u64 = 1 << 20;
 const CHUNK: u64 = 64 << 10;
@@ -78,7 +77,7 @@ impl Fixture {
     }
 
     fn pass(&self, user: &str) -> Pass {
-        self.gateways[0].pass(Some(user), None)
+        self.gateways[0].pass(Some(user), None).unwrap()
     }
 
     /// Starts clients that download objects of `chunks` without end. Returns their byte count.
@@ -90,7 +89,7 @@ impl Fixture {
             let bottleneck = Arc::clone(&self.bottleneck);
             self.clients.spawn(async move {
                 loop {
-                    let pass = qos.pass(Some(user), None);
+                    let pass = qos.pass(Some(user), None).unwrap();
                     pass.admit(0).await.unwrap();
                     pass.prepay(chunks * CHUNK).await.unwrap();
                     let source = stream::repeat(Arc::clone(&bottleneck)).take(chunks as usize);
@@ -299,4 +298,18 @@ async fn a_gateway_that_loses_contact_keeps_to_its_part_of_a_limit() {
     fixture.metadata.set_silent(true);
     sleep(3 * SECOND).await;
     assert_eq!(rate(), 2.0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_unreadable_policy_refuses_only_its_tenant_until_it_is_replaced() {
+    let fixture = Fixture::new(100);
+    let (qos, bucket) = (&fixture.gateways[0], BucketId::new(7));
+    let key = Subject::User("a".to_owned()).key(QOS);
+    fixture.edit(DocumentEdit::put(key, "{")).await;
+    assert!(qos.pass(Some("a"), Some(bucket)).is_err());
+    assert!(qos.pass(Some("b"), Some(bucket)).is_ok());
+    assert!(qos.pass(None, None).is_ok());
+
+    fixture.set("a", QosPolicy::default()).await;
+    assert!(qos.pass(Some("a"), Some(bucket)).is_ok());
 }

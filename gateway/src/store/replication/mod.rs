@@ -15,7 +15,6 @@ use enfilade_meta::api::root::Bucket;
 use enfilade_meta::api::work::{Message, Queue};
 use enfilade_placement::Stamp;
 
-use crate::store::remotes;
 use crate::store::rules::replication::{Rule, Rules};
 use crate::store::text::tags::Tags;
 use crate::store::{Store, StoreResult};
@@ -203,10 +202,8 @@ pub(crate) fn messages(
     let names = names.filter(|name| rules.find(name, key, tags).is_some_and(applies));
     let mut messages = Vec::new();
     for name in names {
-        match store.remotes.named(name) {
-            Some(remote) => messages.push(intent.message(remote.id, removal)),
-            // It was removed, unless it is unreadable.
-            None => drop(remotes::by_name(&store.view.documents(), name)?),
+        if let Some(remote) = store.destination(name)? {
+            messages.push(intent.message(remote.id, removal));
         }
     }
     Ok(messages)

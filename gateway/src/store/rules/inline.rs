@@ -1,7 +1,6 @@
 //! The age at which inline objects move into volumes.
 
-use enfilade_meta::api::document::from_text;
-use enfilade_meta::api::document::{DocumentEdit, DocumentKey, Documents};
+use enfilade_meta::api::document::{DocumentEdit, DocumentKey, Documents, Unreadable, from_text};
 use enfilade_meta::api::root::RootView;
 use enfilade_meta::typed_document;
 
@@ -22,11 +21,10 @@ typed_document!(ColdDays, KIND, |body: &[u8]| match body {
     _ => from_text(body).map(|days| ColdDays(Some(days))),
 });
 
-/// The age in [days](super::day) at which inline objects move; `None` if the schedule is off or
-/// unreadable.
-pub fn cold_days(documents: &Documents) -> Option<u32> {
-    let stored = documents.read("").ok()?;
-    stored.map_or(Some(COLD_DAYS_DEFAULT), |ColdDays(days)| days)
+/// The age in [days](super::day) at which inline objects move; `None` if the schedule is off.
+pub fn cold_days(documents: &Documents) -> Result<Option<u32>, Unreadable> {
+    let stored = documents.read("")?;
+    Ok(stored.map_or(Some(COLD_DAYS_DEFAULT), |ColdDays(days)| days))
 }
 
 /// The edit that sets [`cold_days`]; `None` if `days` exceeds [`COLD_DAYS_MAX`].
@@ -41,7 +39,7 @@ pub fn set_cold_days(days: Option<u32>) -> Option<DocumentEdit> {
 
 /// Whether the standing job can have work. It has none while all buckets are too young.
 pub(crate) fn is_scheduled(root: &RootView, documents: &Documents, now_ms: u64) -> bool {
-    let Some(days) = cold_days(documents) else {
+    let Ok(Some(days)) = cold_days(documents) else {
         return false;
     };
     let cutoff_ms = cutoff_ms(documents, days, now_ms);

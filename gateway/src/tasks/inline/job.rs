@@ -52,7 +52,11 @@ impl Handler for InlineJob {
     async fn run(&self, task: &TaskContext) -> Result<(), JobError> {
         let view = &task.store().view;
         let (root, documents) = (view.root(), view.documents());
-        let Some(days) = self.days.or_else(|| cold_days(&documents)) else {
+        let days = match self.days {
+            None => cold_days(&documents)?,
+            given => given,
+        };
+        let Some(days) = days else {
             return Ok(());
         };
         let cutoff_ms = cutoff_ms(&documents, days, task.now_ms());

@@ -65,8 +65,11 @@ async fn set(cluster: Cluster, Json(request): Json<model::Tuning>) -> Reply<mode
         edits.extend(mirror::set_tier(&documents, name));
     }
     if !edits.is_empty() {
-        let expected = None;
-        (cluster.submit(RootCommand::EditDocuments { edits, expected })).await?;
+        let command = RootCommand::EditDocuments {
+            edits,
+            expected: None,
+        };
+        cluster.submit(command).await?;
     }
     cluster.submit(RootCommand::Tune(tuning)).await?;
     describe(&cluster, tuning).await
@@ -91,7 +94,8 @@ async fn discard(cluster: Cluster, Json(request): Json<Name>) -> Reply<Name> {
 
 async fn describe(cluster: &Cluster, tuning: Tuning) -> Reply<model::Tuning> {
     let documents = cluster.documents().await?;
-    let age = inline::cold_days(&documents).map_or(InlineDays::Off, InlineDays::After);
+    // An unreadable age is left out, so that the other settings can still be shown and changed.
+    let days = inline::cold_days(&documents).ok();
     Ok(Json(model::Tuning {
         drive_failures_ppm: Some(tuning.drive_failures),
         enclosure_losses_ppm: Some(tuning.enclosure_losses),
@@ -99,7 +103,7 @@ async fn describe(cluster: &Cluster, tuning: Tuning) -> Reply<model::Tuning> {
         pace_floor: Some(tuning.pace_floor),
         pace_ceiling: Some(tuning.pace_ceiling),
         lifecycle_day_seconds: Some(jobs::day(&documents).as_secs()),
-        inline_days: Some(age),
+        inline_days: days.map(|days| days.map_or(InlineDays::Off, InlineDays::After)),
         backup_tier: mirror::tier(&documents),
     }))
 }

@@ -21,8 +21,10 @@ pub(in crate::api) fn routes() -> Vec<Route> {
 
 async fn start(cluster: Cluster, Json(request): Json<InlineMoveRequest>) -> Reply<Job> {
     let (view, documents) = (cluster.view().await?, cluster.documents().await?);
-    let days = request.days.or_else(|| inline::cold_days(&documents));
-    let days = days.unwrap_or(COLD_DAYS_DEFAULT);
+    let days = match request.days {
+        Some(days) => days,
+        None => inline::cold_days(&documents)?.unwrap_or(COLD_DAYS_DEFAULT),
+    };
     if days > COLD_DAYS_MAX {
         return Err(invalid_age());
     }

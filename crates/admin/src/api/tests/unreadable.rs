@@ -53,3 +53,23 @@ async fn a_readable_setting_is_never_discarded() {
         7
     );
 }
+
+#[tokio::test(start_paused = true)]
+async fn unreadable_periods_are_not_shown_as_off_and_can_be_discarded() {
+    let [admin, _] = processes(AdminAccess::default());
+    let names = ["inline-days", "lifecycle-day"];
+    let damage = names.map(|kind| DocumentEdit::put(DocumentKey::cluster(kind, ""), "soon"));
+    let documents = admin.documents().unwrap();
+    let edited = documents.edit(&Env::real(), damage.to_vec(), None).await;
+    edited.unwrap().unwrap();
+
+    let shown = as_root(&admin, "GET settings", "").await.json();
+    assert!(shown["inline_days"].is_null(), "{shown}");
+    assert_eq!(shown["lifecycle_day_seconds"], 86_400);
+    for name in names {
+        let discarded = post(&admin, "settings/discard", json!({"name": name})).await;
+        assert_eq!(discarded.status, 200, "{name}");
+    }
+    let shown = as_root(&admin, "GET settings", "").await.json();
+    assert_eq!(shown["inline_days"], 30);
+}
