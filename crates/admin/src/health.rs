@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use enfilade_gateway::tiering::rules::{self, Shortage};
+use enfilade_meta::api::level::Level;
 use enfilade_meta::api::root::RootView;
 use enfilade_meta::env::Env;
 use enfilade_placement::Profile;
@@ -106,6 +107,11 @@ impl Admin {
         };
         let awaited = self.awaited.lock().clone();
         let awaited = awaited.filter(|_| self.ready.get().is_none());
+        let is_below_floor = |facts: &Facts| Level::new(facts.view.level) < Level::FLOOR;
+        if awaited.is_some() && facts.as_ref().is_ok_and(is_below_floor) {
+            // No drive is served yet, so the other findings would advise giving drives up.
+            status.findings.clear();
+        }
         let waits = |error| format!("this process is waiting to start: {error}");
         status.add(codes::STARTING, awaited.map(waits));
         if let Some(fault) = self.replica_fault.get().and_then(|fault| fault()) {

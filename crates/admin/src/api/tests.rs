@@ -5,6 +5,7 @@ mod capacity;
 mod classes;
 mod console;
 mod directory;
+mod floor;
 mod identity;
 mod identity_import;
 mod inline;

@@ -3,6 +3,7 @@
 use anyhow::Result;
 use clap::Subcommand;
 use enfilade_admin::model::Upgrade;
+use enfilade_meta::api::level::Level;
 
 use crate::AdminArgs;
 use crate::commands::{client, print, show};
@@ -35,7 +36,12 @@ pub(crate) async fn run(command: &UpgradeCommand) -> Result<()> {
 pub(crate) fn format_upgrade(upgrade: &Upgrade) -> String {
     let (level, newest) = (upgrade.level, upgrade.newest);
     let mut text = format!("level {level}\n");
-    if newest > level && upgrade.behind.is_empty() {
+    if Level::new(level) < Level::FLOOR {
+        text.push_str(
+            "the cluster raises its level by itself once all processes run this release; wait \
+             until `enfilade status --check` succeeds\n",
+        );
+    } else if newest > level && upgrade.behind.is_empty() {
         text.push_str(&format!(
             "all processes support level {newest}: run `enfilade upgrade finish` to raise the \
              cluster to it; processes cannot be downgraded afterwards\n"
@@ -58,17 +64,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn finishing_is_offered_only_when_no_process_is_behind() {
-        let offered = |behind: Vec<String>| {
+    fn finishing_is_offered_only_at_the_floor_and_when_no_process_is_behind() {
+        let offered = |level, behind: Vec<String>| {
             let upgrade = Upgrade {
-                level: 1,
-                newest: 2,
+                level,
+                newest: 5,
                 behind,
                 roles: Vec::new(),
             };
             format_upgrade(&upgrade).contains("upgrade finish")
         };
-        assert!(offered(Vec::new()));
-        assert!(!offered(vec!["gateway 7 supports only level 1".to_owned()]));
+        assert!(offered(4, Vec::new()));
+        assert!(!offered(3, Vec::new()));
+        assert!(!offered(
+            4,
+            vec!["gateway 7 supports only level 4".to_owned()]
+        ));
     }
 }
