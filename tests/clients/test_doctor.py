@@ -152,10 +152,11 @@ def test_a_stopped_node_is_named_and_its_host_tells_why_it_cannot_start(processe
     assert known["folder"] == str(path.parent / "drives/0")
 
     processes.admin("enclosure", "stop", "3")
-    [exposed, unwritable, silent] = failures(of_cluster(processes))
+    found = sorted(failures(of_cluster(processes)), key=lambda one: one["code"])
+    [unwritable, silent, exposed] = found
     assert "no redundancy left" in exposed["problem"]
     assert "class STANDARD cannot take writes" in unwritable["problem"]
-    assert (silent["code"], silent["subjects"]) == ("node_silent", ["enclosure 3"])
+    assert (silent["code"], silent["subject"]) == ("node_silent", "enclosure 3")
     listed = json.loads(processes.admin("drive", "list", "--json"))[2]
     assert (listed["host"], listed["folder"]) == (HOST, known["folder"])
 
