@@ -6,6 +6,10 @@ name: enfilade
 services:
   enfilade:
     build: .
+    # The host's clients arrive from Docker's own network. The ports are published on loopback only.
+    command: >-
+      up --s3 0.0.0.0:9000 --admin 0.0.0.0:9001
+      --plaintext-from 10.0.0.0/8,172.16.0.0/12,192.168.0.0/16
     environment:
       ENFILADE_ROOT_USER: ${ENFILADE_ROOT_USER:?set it in .env}
       ENFILADE_ROOT_PASSWORD: ${ENFILADE_ROOT_PASSWORD:?set it in .env}
@@ -31,6 +35,7 @@ services:
       - ./packaging/compose/prometheus.yml:/etc/prometheus/prometheus.yml:ro
       - ./grafana/prometheus/alerts.yml:/etc/prometheus/alerts.yml:ro
       - prometheus:/prometheus
+    secrets: [root_user, root_password]
     restart: unless-stopped
 
   grafana:
@@ -46,6 +51,12 @@ services:
       - ./grafana/dashboards:/etc/grafana/dashboards:ro
       - grafana:/var/lib/grafana
     restart: unless-stopped
+
+secrets:
+  root_user:
+    environment: ENFILADE_ROOT_USER
+  root_password:
+    environment: ENFILADE_ROOT_PASSWORD
 
 volumes:
   enfilade:

@@ -46,7 +46,7 @@ pub(crate) enum Command {
     /// Creates a cluster, and manages its tokens and TLS between its processes.
     #[command(subcommand)]
     Cluster(cluster::ClusterCommand),
-    /// Sets up this host as a new enclosure of a cluster, and starts its node.
+    /// Sets up this host as a new enclosure or gateway of a cluster, and starts its node.
     Join(JoinArgs),
     /// Lists, adds, labels, drains, fails, replaces and removes drives.
     #[command(subcommand)]

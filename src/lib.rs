@@ -14,7 +14,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
-use enfilade_host::{signals, telemetry, version};
+use enfilade_host::{os, signals, telemetry, version};
 
 use self::command::Command;
 use self::command::cluster::ClusterCommand;
@@ -38,6 +38,13 @@ pub fn main() -> ExitCode {
 
 fn run(command: Command) -> Result<()> {
     telemetry::init()?;
+    // A benchmark has no secrets, and a profiler must be able to attach to it.
+    if !matches!(command, Command::Bench(_)) {
+        os::forbid_core_dumps().context("cannot switch core dumps off")?;
+    }
+    if let Command::Join(args) = &command {
+        deploy::join::hide_token(args)?;
+    }
     match command {
         Command::Bench(command) => {
             let result = bench::run(command);

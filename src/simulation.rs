@@ -48,7 +48,7 @@ pub async fn node(
         shelf: None,
         config: None,
     };
-    process::serve(config, Some(drives), false, stop).await
+    process::serve(config, Some(drives), process::HostFacts::default(), stop).await
 }
 
 fn replacing(cluster: ClusterId) -> restore::Options<'static> {

@@ -14,12 +14,12 @@ pub use front::fuzz;
 pub use front::request::IgnoredHeader;
 pub use front::s3::{BodyTimes, S3Settings};
 pub use front::service::{Gateway, GatewayError, GatewaySettings};
-pub use front::{access, proxy, search, select, throttle};
+pub use front::{access, ingress, proxy, search, select, throttle};
 pub use path::{compression, digest, metrics, settings, view, volumes};
 pub use store::owner::account_of as bucket_account;
 pub use store::rules::lifecycle::{KIND as LIFECYCLE_KIND, transitions_to};
 pub use store::rules::prefixes::{RuleKind, rule_prefixes};
-pub use store::{class, identity, kms, nas, quota, remotes, subject};
+pub use store::{class, identity, kms, nas, quota, remotes, root_user, subject};
 pub use tasks::unreadable::unreadable_documents;
 pub use tasks::{extraction, inline, notification, reencode, replication, rollback, tiering};
 

@@ -621,6 +621,28 @@ groups:
             `enfilade status` shows the growth, and the space that one more enclosure adds.
           runbook_url: docs/operations/alerts.md#enfiladeclusterfillingup
 
+      - alert: EnfiladeCertificateExpiring
+        expr: max by (job) (enfilade_admin_findings{code="certificate_expiring"}) > 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "a certificate for clients expires soon"
+          description: >-
+            `enfilade status` names it and its date. Replace it before then.
+          runbook_url: docs/operations/alerts.md#enfiladecertificateexpiring
+
+      - alert: EnfiladeCertificateInvalid
+        expr: max by (job) (enfilade_admin_findings{code="certificate_invalid"}) > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "clients refuse a certificate of the cluster"
+          description: >-
+            `enfilade status` names it and the cause.
+          runbook_url: docs/operations/alerts.md#enfiladecertificateinvalid
+
       - alert: EnfiladeClusterFull
         expr: max by (job) (enfilade_admin_full) > 0
         labels:

@@ -1,4 +1,5 @@
-# Prometheus configuration for one Enfilade cluster. grafana/README.md explains it.
+# Prometheus configuration for an Enfilade cluster on loopback. For any other, `enfilade monitoring`
+# writes one with credentials and the certificate authority. grafana/README.md explains both.
 #
 #   prometheus --config.file=grafana/prometheus/scrape.yml
 
@@ -13,8 +14,7 @@ scrape_configs:
   - job_name: enfilade
     # Some metrics have an `enclosure` label of their own, which must win over that of the target.
     honor_labels: true
-    # Every admin port lists all processes of the cluster. In production, add entries for two more
-    # enclosures, so that discovery continues while one is down.
+    # Every admin port lists all processes of the cluster.
     http_sd_configs:
       - url: http://127.0.0.1:9001/prometheus/targets
         refresh_interval: 10s

@@ -14,14 +14,13 @@ use enfilade_admin::model::doctor::Diagnosis;
 use enfilade_admin::model::health::Finding;
 use enfilade_admin::model::health::Severity;
 use enfilade_admin::status::codes;
-use enfilade_cli::commands::{client, print, signer};
+use enfilade_cli::commands::{client, client_of, print, signer};
 use enfilade_cli::render::printable;
 use enfilade_cli::{ADMIN_DEFAULT, AdminArgs};
 use enfilade_host::layout::{DATA_DEFAULT, Layout};
 use enfilade_host::settings::NodeConfig;
 
 use crate::deploy::drives::pattern;
-use crate::deploy::node;
 use crate::role::CONFIG_DEFAULT;
 
 /// Long enough for a few hundred enclosures that all time out.
@@ -110,7 +109,7 @@ pub(crate) async fn run(args: &DoctorArgs) -> Result<()> {
 
 async fn ask_cluster(args: &DoctorArgs, config: Option<&NodeConfig>) -> Result<Diagnosis> {
     let client = match config.filter(|_| !args.names_cluster()) {
-        Some(config) => node::client_of(config, args.admin.ca_cert.as_deref())?,
+        Some(config) => client_of(config, args.admin.ca_cert.as_deref())?,
         None => client(&args.admin)?,
     };
     let answer = tokio::time::timeout(DIAGNOSIS_TIMEOUT, client.get("doctor")).await;

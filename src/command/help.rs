@@ -10,7 +10,9 @@ use super::Cli;
 pub(super) const GROUPS: [(&str, &[&str]); 8] = [
     (
         "Run a cluster",
-        &["up", "cluster", "join", "node", "settings", "upgrade"],
+        &[
+            "up", "cluster", "join", "node", "security", "settings", "upgrade",
+        ],
     ),
     (
         "Watch it",

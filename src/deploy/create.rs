@@ -9,7 +9,9 @@ use enfilade_admin::join::token::JoinToken;
 use enfilade_admin::model::join::IssuedJoinToken;
 use enfilade_admin::model::{BootstrapRequest, InitialReplica};
 use enfilade_crypto::tls::peer::Mode;
+use enfilade_gateway::proxy::{Network, TrustedProxy};
 use enfilade_host::credentials::{RootCredentials, Token};
+use enfilade_host::security::SecuritySettings;
 use enfilade_meta::env::Env;
 use enfilade_placement::units::ByteSize;
 use enfilade_placement::{ChainId, ClusterId, Profile};
@@ -41,6 +43,12 @@ pub(crate) struct CreateArgs {
     /// backups [default: a new id].
     #[arg(long, value_name = "ID")]
     cluster_id: Option<ClusterId>,
+    /// Address or network that the cluster serves in plaintext, besides loopback; repeatable.
+    #[arg(long, value_name = "CIDR", value_delimiter = ',')]
+    plaintext_from: Vec<Network>,
+    /// Address or network of a proxy whose X-Forwarded-For and -Proto count; repeatable.
+    #[arg(long = "trusted-proxy", value_name = "CIDR", value_delimiter = ',')]
+    trusted_proxies: Vec<TrustedProxy>,
 }
 
 /// Sets up the host, starts its node, bootstraps the cluster and prints a join token.
@@ -51,7 +59,18 @@ pub(crate) async fn run(args: CreateArgs) -> Result<()> {
     let env = Env::real();
     let volume_target = args.volume_target.unwrap_or(VOLUME_TARGET).get();
     ensure!(volume_target > 0, "--volume-target must be positive");
-    let flags = format!("{} {volume_target} {}", args.profile, args.chain);
+    let settings = SecuritySettings {
+        // With a step, the node's copy prevails over the cluster, which has no settings yet.
+        step: 1,
+        audit: Some(true),
+        plaintext_from: args.plaintext_from,
+        trusted_proxies: args.trusted_proxies,
+        ..SecuritySettings::default()
+    };
+    let flags = format!(
+        "{} {volume_target} {} {settings:?}",
+        args.profile, args.chain
+    );
     let host = Host::inspect(args.host, true, &flags)?;
     let membership = Membership {
         token: cluster_token(&host, args.cluster_id, &env)?,
@@ -59,6 +78,7 @@ pub(crate) async fn run(args: CreateArgs) -> Result<()> {
         tls: Mode::Required,
         chain: Ok(args.chain),
         joining: None,
+        settings: Some(settings),
         metadata: Vec::new(),
     };
     let config = host.install(&membership, address::detect).await?;
@@ -71,6 +91,7 @@ pub(crate) async fn run(args: CreateArgs) -> Result<()> {
         volume_target,
         open_volumes: OPEN_VOLUMES,
         replicas: replicas.collect(),
+        plaintext_peers: false,
     };
     host.start(&config, Some(birth), async |client, _| {
         Ok(advice(client).await)
@@ -90,7 +111,8 @@ async fn advice(client: &AdminClient) -> String {
     match issued {
         Ok(token) => format!(
             "\nRun this on every other enclosure, in cabling order, before {}:\n\n  \
-             enfilade join {} --drives '/mnt/nvme*'\n\n\
+             enfilade join - --drives '/mnt/nvme*'\n\n\
+             It reads this token from standard input:\n\n  {}\n\n\
              Keep the token secret. `enfilade cluster token join` prints a new one.\n",
             token.expiry(),
             token.text()

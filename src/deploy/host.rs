@@ -1,24 +1,23 @@
 //! The steps that `cluster create` and `join` share: checking a host, writing the files of its
 //! node, and starting it.
 
+mod start;
+
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use std::net::{IpAddr, SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use clap::Args;
-use enfilade_admin::client::AdminClient;
 use enfilade_admin::join::token::JoinToken;
-use enfilade_admin::model::{self, BootstrapRequest};
-use enfilade_cli::commands::say;
+use enfilade_admin::model;
 use enfilade_crypto::tls::peer::Mode;
 use enfilade_gateway::IgnoredHeader;
-use enfilade_gateway::proxy::TrustedProxy;
 use enfilade_host::credentials::{PASSWORD_VARIABLE, RootCredentials, Token, USER_VARIABLE};
 use enfilade_host::files::{self, Secrecy};
 use enfilade_host::lock::FolderLock;
+use enfilade_host::security::SecuritySettings;
 use enfilade_host::settings::access::AdminAccess;
 use enfilade_host::settings::audit::AuditSettings;
 use enfilade_host::settings::{
@@ -43,12 +42,6 @@ use crate::role::{self};
 
 const LOCK: &str = "lock";
 
-/// The folder of the audit log, which the systemd unit may write.
-const LOG_FOLDER: &str = "/var/log/enfilade";
-
-/// The interval between probes of the starting node.
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
-
 /// The flags that describe a host.
 #[derive(Debug, Clone, Args)]
 pub(super) struct HostArgs {
@@ -72,9 +65,6 @@ pub(super) struct HostArgs {
     /// Configuration file to write; the token and the credentials are written next to it.
     #[arg(long, value_name = "FILE", default_value = CONFIG_DEFAULT)]
     pub(super) config: PathBuf,
-    /// Address or network of a proxy whose X-Forwarded-For and -Proto count; repeatable.
-    #[arg(long = "trusted-proxy", value_name = "CIDR", value_delimiter = ',')]
-    trusted_proxies: Vec<TrustedProxy>,
     /// Unknown request header that S3 ignores instead of refusing; repeatable.
     #[arg(long = "ignore-header", value_name = "NAME", value_delimiter = ',')]
     ignored_headers: Vec<IgnoredHeader>,
@@ -98,6 +88,8 @@ pub(super) struct Membership {
     pub(super) metadata: Vec<MetaAddress>,
     /// `None` for the first host.
     pub(super) joining: Option<Joining>,
+    /// The first settings of a new cluster.
+    pub(super) settings: Option<SecuritySettings>,
 }
 
 /// The cluster that a host joins.
@@ -107,11 +99,19 @@ pub(super) struct Joining {
     pub(super) drives: Vec<model::Drive>,
     /// The value of `--replace`.
     pub(super) replace: Option<u32>,
+    /// Whether the host runs only a gateway.
+    pub(super) is_gateway: bool,
+    /// Whether the cluster says if its processes keep an audit log.
+    pub(super) sets_audit: bool,
 }
 
 impl Membership {
     fn drives(&self) -> &[model::Drive] {
         self.joining.as_ref().map_or(&[], |joining| &joining.drives)
+    }
+
+    fn is_gateway(&self) -> bool {
+        self.joining.as_ref().is_some_and(|it| it.is_gateway)
     }
 }
 
@@ -304,8 +304,10 @@ impl Host {
         let config = self.configure(membership, &address, replaced)?;
         // A path that TOML cannot hold must fail before the first change.
         config.text()?;
-        if let (Some(joining), Some(meta), Some(node)) = (joining, &config.meta, &config.node) {
-            let listen = [config.admin.listen, meta.listen, node.listen];
+        if let Some(joining) = joining {
+            let peers = config.meta.iter().map(|meta| meta.listen);
+            let peers = peers.chain(config.node.iter().map(|node| node.listen));
+            let listen = Vec::from_iter(peers.chain([config.admin.listen]));
             address::check_way_back(&joining.token, &listen, &config.addresses()?).await?;
         }
         // Under a stricter mask, the node's user could not read the configuration.
@@ -328,13 +330,8 @@ impl Host {
         existing.try_for_each(|path| owner.hand_over(path))
     }
 
-    /// A node that the unit does not run, such as one of several on a host, logs to its own folder.
     fn log_folder(&self) -> PathBuf {
-        let shared = Path::new(LOG_FOLDER);
-        match self.args.config == Path::new(CONFIG_DEFAULT) && check_writable(shared).is_ok() {
-            true => shared.to_owned(),
-            false => self.args.state.join("log"),
-        }
+        role::log_folder(&self.args.config, &self.args.state)
     }
 
     fn check_credentials(&self, wanted: &RootCredentials) -> Result<()> {
@@ -358,39 +355,32 @@ impl Host {
         address: &Address,
         replaced: Option<&model::Enclosure>,
     ) -> Result<NodeConfig> {
+        let is_gateway = membership.is_gateway();
         let chain = match replaced {
             Some(enclosure) => ChainId::new(enclosure.chain),
+            None if is_gateway => ChainId::new(1),
             None => membership.chain.clone().map_err(anyhow::Error::msg)?,
         };
         let (_, ip) = address.listen()?;
-        let is_remote = |replica: &MetaAddress| {
-            let parsed = replica.address.parse::<SocketAddr>();
-            parsed.is_ok_and(|replica| !replica.ip().is_loopback())
-        };
         ensure!(
             !ip.is_loopback() || !membership.metadata.iter().any(is_remote),
             "other enclosures cannot reach the loopback address {ip}; pass another --address"
         );
-        let [s3, admin, meta, data] = self.listen_addresses(address)?;
+        let [s3, admin, meta, data] = self.listen_addresses(address, is_gateway)?;
         let own = address.of(meta);
         let advertise =
             |listen: SocketAddr| Some(address.of(listen)).filter(|it| *it != listen.to_string());
         let enclosure = self.founder.then_some(EnclosureId::new(1));
-        let mut metadata = membership.metadata.clone();
-        // A reinstalled host finds its former self among the replicas.
         let former = replaced.map(|enclosure| EnclosureId::new(enclosure.id));
-        metadata.retain(|replica| replica.address != own && Some(replica.enclosure) != former);
-        metadata.extend(enclosure.map(|enclosure| MetaAddress {
-            enclosure,
-            address: own,
-        }));
+        let metadata = replicas(&membership.metadata, own, enclosure, former);
         ensure!(
             !metadata.is_empty(),
             "the cluster's only metadata replica is registered at {meta}; pass another --address"
         );
         let mut admin = AdminConfig::with_access(admin, AdminAccess::default());
         admin.advertise = Some(address.of(admin.listen));
-        Ok(NodeConfig {
+        let has_own_log = membership.joining.as_ref().is_some_and(|it| !it.sets_audit);
+        let mut config = NodeConfig {
             folder: self.args.state.clone(),
             roles: BTreeSet::from([Role::Meta, Role::Node, Role::Gateway]),
             chain,
@@ -401,7 +391,8 @@ impl Host {
             credentials_file: Some(self.credentials_file()),
             admin,
             tls: Default::default(),
-            trusted_proxies: self.args.trusted_proxies.clone(),
+            trusted_proxies: Vec::new(),
+            plaintext_from: Vec::new(),
             kms: None,
             extractor: None,
             extractors: Vec::new(),
@@ -424,15 +415,19 @@ impl Host {
                 domain: None,
                 ignored_headers: self.args.ignored_headers.clone(),
             }),
-            audit: Some(AuditSettings::new(self.log_folder().join("audit.log"))),
+            audit: has_own_log.then(|| AuditSettings::new(self.log_folder().join("audit.log"))),
             backup: Default::default(),
             limits: Default::default(),
-        })
+        };
+        if is_gateway {
+            (config.roles, config.meta, config.node) = ([Role::Gateway].into(), None, None);
+        }
+        Ok(config)
     }
 
     /// The addresses for S3, the admin API, metadata and data, which are free at this moment. The
     /// first two serve every network, unless `address` is a loopback address.
-    fn listen_addresses(&self, address: &Address) -> Result<[SocketAddr; 4]> {
+    fn listen_addresses(&self, address: &Address, is_gateway: bool) -> Result<[SocketAddr; 4]> {
         let (all, address) = address.listen()?;
         // The listeners stay open until all are bound, which detects a port that is given twice.
         let mut listeners = Vec::new();
@@ -446,11 +441,14 @@ impl Host {
             listeners.push(listener);
             Ok(bound)
         };
+        // A gateway has neither of these ports, so another process may hold them.
+        let ports = [self.args.meta_port, self.args.data_port];
+        let [meta_port, data_port] = if is_gateway { [0, 0] } else { ports };
         Ok([
             bind("--s3-port", all, self.args.s3_port)?,
             bind("--admin-port", all, self.args.admin_port)?,
-            bind("--meta-port", address, self.args.meta_port)?,
-            bind("--data-port", address, self.args.data_port)?,
+            bind("--meta-port", address, meta_port)?,
+            bind("--data-port", address, data_port)?,
         ])
     }
 
@@ -486,7 +484,11 @@ impl Host {
         member.token.write(&self.token_file())?;
         member.credentials.write(&self.credentials_file())?;
         if member.tls == Mode::Required {
-            transport::start_with_tls(state, &member.token)?;
+            let root = self.founder.then_some(&member.credentials);
+            transport::start_with_tls(state, &member.token, root)?;
+        }
+        if let Some(settings) = &member.settings {
+            settings.save(state, cluster)?;
         }
         let entries = self.format_drives(drives, &mut marker, member.drives())?;
         if let Some(replaced) = replaced {
@@ -548,68 +550,6 @@ impl Host {
         }
         Ok(entries)
     }
-
-    /// Starts the node, and bootstraps the cluster if `birth` is given. Once the node has joined,
-    /// prints a summary followed by `advice`.
-    ///
-    /// # Errors
-    /// When the node fails.
-    pub(super) async fn start(
-        &self,
-        config: &NodeConfig,
-        birth: Option<BootstrapRequest>,
-        advice: impl AsyncFnOnce(&AdminClient, EnclosureId) -> Result<String>,
-    ) -> Result<()> {
-        let [_, _, admin] = config.addresses()?;
-        let credentials = RootCredentials::find(&self.credentials_file())?;
-        let client = AdminClient::new(&format!("http://{admin}"), &credentials)?;
-        let has_joined = Identity::of(&config.folder)?.is_some();
-        let finish = async {
-            if let Some(birth) = birth.filter(|_| !has_joined) {
-                wait_until(&client, "live").await;
-                client.post::<serde_json::Value>("birth", &birth).await?;
-            }
-            wait_until(&client, "started").await;
-            let identity = Identity::of(&config.folder)?.unwrap_or_default();
-            let id = identity.enclosure.context("the node has no enclosure")?;
-            let summary = self.summary(config, &admin, identity.cluster, id);
-            say(&(summary + &advice(&client, id).await?))
-        };
-        self.service.run(&self.args.config, finish).await
-    }
-
-    fn summary(
-        &self,
-        config: &NodeConfig,
-        admin: &str,
-        cluster: ClusterId,
-        enclosure: EnclosureId,
-    ) -> String {
-        let drives = config.node.as_ref().map_or(0, |node| node.drives.len());
-        let (host, _) = admin.rsplit_once(':').unwrap_or_default();
-        let s3 = format!(
-            "{host}:{}",
-            config.gateway.as_ref().map_or(0, |s3| s3.listen.port())
-        );
-        let runs = match self.service {
-            Service::Systemd => "as the systemd service enfilade".to_owned(),
-            Service::Foreground => format!(
-                "in the foreground; start it again with `{}`",
-                self.service.start_command(&self.args.config)
-            ),
-        };
-        format!(
-            "enclosure {enclosure} is running in chain {} of cluster {}\n  \
-             drives       {drives}\n  \
-             S3           http://{s3}\n  \
-             console      http://{admin}/console/\n  \
-             credentials  {}\n  \
-             node         {runs}\n",
-            config.chain,
-            cluster,
-            self.credentials_file().display()
-        )
-    }
 }
 
 /// Checks that the caller may write to a folder, or create it.
@@ -623,8 +563,24 @@ fn check_writable(folder: &Path) -> Result<()> {
     })
 }
 
-async fn wait_until(client: &AdminClient, probe: &str) {
-    while !client.is(probe).await {
-        tokio::time::sleep(POLL_INTERVAL).await;
-    }
+fn is_remote(replica: &MetaAddress) -> bool {
+    let parsed = replica.address.parse::<SocketAddr>();
+    parsed.is_ok_and(|replica| !replica.ip().is_loopback())
+}
+
+/// The replicas that a host at `own` starts with. A reinstalled host finds its `former` self
+/// among the cluster's, and only a `founder` has a replica from the start.
+fn replicas(
+    known: &[MetaAddress],
+    own: String,
+    founder: Option<EnclosureId>,
+    former: Option<EnclosureId>,
+) -> Vec<MetaAddress> {
+    let mut replicas = known.to_vec();
+    replicas.retain(|replica| replica.address != own && Some(replica.enclosure) != former);
+    replicas.extend(founder.map(|enclosure| MetaAddress {
+        enclosure,
+        address: own,
+    }));
+    replicas
 }

@@ -1,6 +1,9 @@
-//! `enfilade join`: makes this host a new enclosure of an existing cluster.
+//! `enfilade join`: makes this host a new enclosure or gateway of an existing cluster.
 
-use std::io::{BufRead as _, Read as _};
+use std::ffi::OsString;
+use std::io::{BufRead as _, IsTerminal as _, Read as _};
+use std::os::unix::process::CommandExt as _;
+use std::process::Command;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::Args;
@@ -17,8 +20,12 @@ use super::host::{Host, HostArgs, Joining, Membership};
 /// The longest line that is read as a token from standard input.
 const TOKEN_BYTES_MAX: u64 = 4096;
 
+/// Carries the token across [`hide_token`].
+const TOKEN_VARIABLE: &str = "ENFILADE_JOIN_TOKEN";
+
 /// Flags of `join`.
 #[derive(Debug, Clone, Args)]
+#[command(mut_arg("drives", |it| it.required(false).required_unless_present("gateway")))]
 pub(crate) struct JoinArgs {
     /// Join token from `enfilade cluster token join`, or `-` to read it from standard input.
     token: String,
@@ -34,6 +41,30 @@ pub(crate) struct JoinArgs {
     /// this host has].
     #[arg(long, value_name = "ENCLOSURE", conflicts_with_all = ["chain", "after"])]
     replace: Option<u32>,
+    /// Makes this host a gateway without drives, instead of an enclosure.
+    #[arg(long, conflicts_with_all = ["drives", "chain", "after", "replace"])]
+    gateway: bool,
+}
+
+/// If the token is an argument, replaces this process by one that has it in its environment. Every
+/// user can read the arguments, and a node in the foreground keeps them for life.
+///
+/// # Errors
+/// When the program cannot be executed again.
+pub(crate) fn hide_token(args: &JoinArgs) -> Result<()> {
+    if args.token == "-" {
+        return Ok(());
+    }
+    let masked = |word: OsString| {
+        if word == *args.token {
+            "-".into()
+        } else {
+            word
+        }
+    };
+    let mut again = Command::new(std::env::current_exe()?);
+    again.args(std::env::args_os().skip(1).map(masked));
+    Err(again.env(TOKEN_VARIABLE, &args.token).exec()).context("cannot hide the join token")
 }
 
 /// Fetches the cluster's secrets, sets up the host and starts its node.
@@ -43,7 +74,7 @@ pub(crate) struct JoinArgs {
 pub(crate) async fn run(args: JoinArgs) -> Result<()> {
     let machine = std::fs::read_to_string("/etc/machine-id").unwrap_or_default();
     let holder = format!("{machine} {} {:?}", host_name(), args.host.config);
-    let token = read_token(&args.token)?.held_by(&holder);
+    let token = read_token()?.held_by(&holder);
     let flags = format!("{:?} {:?} {:?}", args.chain, args.after, args.replace);
     let host = Host::inspect(args.host, false, &flags)?;
     let (admission, local) = enrolment::redeem(&token, &[]).await?;
@@ -63,7 +94,10 @@ pub(crate) async fn run(args: JoinArgs) -> Result<()> {
             enclosures: admission.enclosures,
             drives: admission.drives,
             replace: args.replace,
+            is_gateway: args.gateway,
+            sets_audit: admission.sets_audit,
         }),
+        settings: None,
     };
     let config = host.install(&membership, || Ok(local)).await?;
     let advice = async |client: &AdminClient, id| Ok(check_place(client, id, args.after).await);
@@ -71,8 +105,12 @@ pub(crate) async fn run(args: JoinArgs) -> Result<()> {
 }
 
 /// Returns a warning if another host took the place behind `after` while this one was starting.
-async fn check_place(client: &AdminClient, id: EnclosureId, after: Option<EnclosureId>) -> String {
-    let Some(after) = after else {
+async fn check_place(
+    client: &AdminClient,
+    id: Option<EnclosureId>,
+    after: Option<EnclosureId>,
+) -> String {
+    let Some((id, after)) = id.zip(after) else {
         return String::new();
     };
     let topology: Topology = match client.get("topology").await {
@@ -89,9 +127,12 @@ async fn check_place(client: &AdminClient, id: EnclosureId, after: Option<Enclos
     )
 }
 
-fn read_token(argument: &str) -> Result<JoinToken> {
-    if argument != "-" {
-        return argument.parse();
+fn read_token() -> Result<JoinToken> {
+    if let Ok(token) = std::env::var(TOKEN_VARIABLE) {
+        return token.parse();
+    }
+    if std::io::stdin().is_terminal() {
+        eprint!("Join token: ");
     }
     let mut line = String::new();
     let mut input = std::io::stdin().lock().take(TOKEN_BYTES_MAX);

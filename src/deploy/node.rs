@@ -1,16 +1,12 @@
 //! The node of this host, as the commands that change its drives see it.
 
 use std::fs;
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::unix::fs::{MetadataExt as _, chown};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail};
-use enfilade_admin::client::AdminClient;
-use enfilade_cli::commands::signer;
 use enfilade_host::files::{self, Secrecy};
 use enfilade_host::hardware::Sysfs;
-use enfilade_host::layout::{DATA_DEFAULT, Layout};
 use enfilade_host::lock;
 use enfilade_host::parse;
 use enfilade_host::settings::{DrivesConfig, NodeConfig};
@@ -273,32 +269,6 @@ fn without_drive(text: &str, id: DriveId) -> Result<String> {
 
 fn uuid_of(entry: &Item) -> Option<DriveId> {
     entry.get("uuid")?.as_str()?.parse().ok()
-}
-
-/// Creates a client for the admin port in a node's configuration.
-pub(crate) fn client_of(config: &NodeConfig, ca_cert: Option<&Path>) -> Result<AdminClient> {
-    let url = match config.tls.cert {
-        // A certificate is issued for the advertised name.
-        Some(_) => format!("https://{}", config.addresses()?[2]),
-        None => format!("http://{}", on_this_host(config.admin.listen)),
-    };
-    let signer = signer(&config.credentials_file.clone().unwrap_or_default())?;
-    let (ca_cert, layout) = (
-        ca_cert.or(config.tls.cert.as_deref()),
-        Layout::new(Path::new(DATA_DEFAULT)),
-    );
-    AdminClient::for_command(&url, ca_cert, &layout, signer)
-}
-
-/// The address at which this host reaches one of its own listeners.
-fn on_this_host(mut listen: SocketAddr) -> SocketAddr {
-    if listen.ip().is_unspecified() {
-        listen.set_ip(match listen {
-            SocketAddr::V4(_) => Ipv4Addr::LOCALHOST.into(),
-            SocketAddr::V6(_) => Ipv6Addr::LOCALHOST.into(),
-        });
-    }
-    listen
 }
 
 #[cfg(test)]

@@ -11,7 +11,7 @@ use enfilade_admin::model;
 use enfilade_admin::model::states::DriveStatus;
 use enfilade_admin::model::states::EnclosureStatus;
 use enfilade_cli::AdminArgs;
-use enfilade_cli::commands::{client, print, say};
+use enfilade_cli::commands::{client, client_of, print, say};
 use enfilade_cli::hardware::drive::find;
 use enfilade_host::credentials::Token;
 use enfilade_host::plural::counted;
@@ -21,7 +21,7 @@ use serde_json::json;
 
 use super::drives::format::report;
 use super::drives::{self, DriveArgs, PrepareArgs};
-use super::node::{LocalNode, client_of};
+use super::node::LocalNode;
 use crate::role;
 use crate::role::CONFIG_DEFAULT;
 

@@ -292,6 +292,7 @@ pub(crate) fn format_new(folder: &Path, cluster: ClusterId) -> Result<DriveId> {
     let there = folder.ancestors().find(|folder| folder.exists());
     let file_system = there.map_or(0, file_system_of);
     format_on(folder, drive, cluster, file_system)?;
+    enfilade_host::files::close_folder(folder);
     Ok(drive)
 }
 

@@ -1,19 +1,21 @@
 //! The part of the `node` role that extracts fields from objects.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use enfilade_admin::api::routes::Admin;
 use enfilade_formats::{Limits as SandboxLimits, Sandbox};
+use enfilade_gateway::Gateway;
 use enfilade_gateway::extraction::{self, Extractor};
-use enfilade_gateway::kms::Kms;
-use enfilade_gateway::{Gateway, GatewaySettings};
 use enfilade_host::limits::Limits;
 use enfilade_host::settings::extractor::{Extractors, missing_program};
 use enfilade_meta::env::Env;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
+
+use crate::role::privacy;
 
 /// The interval between looks at the documents that the process has cached.
 const POLL: Duration = Duration::from_millis(500);
@@ -26,7 +28,7 @@ pub(crate) enum Reader {
     /// The one that serves S3.
     Shared(Box<Gateway>),
     /// One without a listener, which is built on first use.
-    Own(Box<Limits>, Kms),
+    Own(Box<Limits>),
 }
 
 /// The worker that runs the jobs of extraction. It costs nothing until a bucket uses them.
@@ -36,13 +38,14 @@ pub(crate) struct ExtractionWorker {
 }
 
 impl ExtractionWorker {
-    /// Starts the worker. `name` identifies the process in the leases of jobs.
+    /// Starts the worker. `name` identifies the process in the leases of jobs. External
+    /// extractors are kept from the paths in `private`.
     pub(crate) fn start(
         admin: &Arc<Admin>,
         env: &Env,
         name: String,
         reader: Reader,
-        extractors: Extractors,
+        (extractors, private): (Extractors, Vec<PathBuf>),
     ) -> Self {
         // They were checked when the file was read.
         let programs = extractors.programs().unwrap_or_default();
@@ -55,6 +58,12 @@ impl ExtractionWorker {
                 ?program,
                 "an external extractor is not an executable file, so its objects will get no \
                  fields; install it, or correct its `command`"
+            );
+        }
+        if (external.is_some() || !programs.is_empty()) && !enfilade_formats::can_hide_files() {
+            tracing::warn!(
+                "this kernel has no Landlock, so external extractors can read the node's keys and \
+                 drives; use Linux 5.13 or later, with `landlock` in its `lsm` parameter"
             );
         }
         let (admin, env, stop) = (Arc::clone(admin), env.clone(), CancellationToken::new());
@@ -71,7 +80,8 @@ impl ExtractionWorker {
                     return;
                 }
             };
-            let sandbox = Sandbox::new(SandboxLimits::extraction());
+            let sandbox = Sandbox::new(SandboxLimits::extraction())
+                .hiding(move || privacy::hidden(&admin, &private));
             let extractor = Extractor::new(sandbox, external).with_programs(programs);
             let jobs = gateway.run_extraction(&name, extractor);
             stopped.cancelled().await;
@@ -106,9 +116,9 @@ async fn until_used(admin: &Admin, env: &Env) {
 
 impl Reader {
     fn into_gateway(self, admin: &Admin, env: Env) -> Result<Gateway> {
-        let (limits, kms) = match self {
+        let limits = match self {
             Self::Shared(gateway) => return Ok(*gateway),
-            Self::Own(limits, kms) => (*limits, kms),
+            Self::Own(limits) => *limits,
         };
         let services = admin
             .metadata
@@ -116,8 +126,7 @@ impl Reader {
             .cloned()
             .zip(admin.nodes.get().cloned());
         let (metadata, nodes) = services.context("the node has not started")?;
-        let credentials = &admin.credentials;
-        let mut settings = GatewaySettings::new(&credentials.user, &credentials.password);
+        let (mut settings, kms) = (admin.gateway_settings(), admin.security.kms.clone());
         (settings.path, settings.view) = (limits.path, limits.view);
         settings.path.read_budget = extraction::READ_BUDGET;
         settings.view.volumes_max = settings.view.volumes_max.min(VOLUMES_MAX);

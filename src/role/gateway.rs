@@ -5,13 +5,10 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use enfilade_admin::api::routes::Admin;
-use enfilade_gateway::kms::Kms;
-use enfilade_gateway::{Gateway, GatewaySettings};
+use enfilade_gateway::Gateway;
 use enfilade_host::limits::Limits;
-use enfilade_host::settings::kms::KmsConfig;
 use enfilade_meta::api::MetadataClient;
-use enfilade_meta::env::{self, Env};
-use enfilade_meta::workers::Supervisor;
+use enfilade_meta::env::Env;
 use enfilade_net::Listener;
 use enfilade_storage_node::api::Nodes;
 use tokio::task::JoinHandle;
@@ -21,102 +18,30 @@ use tokio_util::sync::CancellationToken;
 /// A metadata service without a leader after this time lacks a quorum.
 const VIEW_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The interval at which the Vault token is read again.
-const TOKEN_PERIOD: Duration = Duration::from_secs(2);
-
-/// The key management service of a gateway.
-pub(crate) struct KeyService {
-    kms: Kms,
-    _workers: Supervisor,
-}
-
-impl KeyService {
-    /// Sets up Vault if it is configured, and renews its token and follows its file until dropped.
-    ///
-    /// # Errors
-    /// When a setting is invalid.
-    pub(crate) fn start(config: Option<KmsConfig>, admin: &Admin, env: &Env) -> Result<Self> {
-        let keyring = admin.keyring.clone();
-        let workers = Supervisor::new(Arc::clone(&env.clock), CancellationToken::new());
-        let kms = match &config {
-            Some(config) => Kms::vault(keyring, config.load()?),
-            None => Kms::embedded(keyring),
-        };
-        kms.register(&admin.registry)?;
-        let _ = admin.kms.set(kms.clone());
-        if config.is_some() {
-            let (kms, env) = (kms.clone(), env.clone());
-            workers.spawn("vault_renewal", move || {
-                let (kms, env) = (kms.clone(), env.clone());
-                async move { kms.renew_vault_token(&*env.clock).await }
-            });
-        }
-        if let Some(config) = config.filter(|config| config.token_file.is_some()) {
-            let (kms, env) = (kms.clone(), env.clone());
-            workers.spawn("vault_token", move || {
-                follow_token(config.clone(), kms.clone(), env.clone())
-            });
-        }
-        Ok(Self {
-            kms,
-            _workers: workers,
-        })
-    }
-
-    /// A handle on the service.
-    pub(crate) fn kms(&self) -> Kms {
-        self.kms.clone()
-    }
-}
-
-async fn follow_token(config: KmsConfig, kms: Kms, env: Env) {
-    let mut failing = false;
-    loop {
-        env.clock.sleep(TOKEN_PERIOD).await;
-        let config = config.clone();
-        let read = env::spawn_blocking(move || config.read_token()).await;
-        let read = read.map_err(anyhow::Error::from).flatten();
-        match read.map(|token| kms.set_vault_token(token)) {
-            Err(error) if !std::mem::replace(&mut failing, true) => {
-                tracing::warn!(
-                    error = format!("{error:#}"),
-                    "keeping the previous Vault token"
-                );
-            }
-            read => failing = read.is_err(),
-        }
-    }
-}
-
 /// Builds the gateway. It has no view of the cluster yet.
 ///
 /// # Errors
-/// When the credentials are invalid.
+/// When its metrics are registered already.
 pub(crate) fn build(
     admin: &Admin,
-    keys: &KeyService,
-    domain: Option<&String>,
     env: Env,
     metadata: Arc<dyn MetadataClient>,
     nodes: Arc<dyn Nodes>,
     limits: &Limits,
 ) -> Result<Gateway> {
-    let credentials = &admin.credentials;
-    let mut settings = GatewaySettings::new(&credentials.user, &credentials.password);
+    let mut settings = admin.gateway_settings();
     settings.path = limits.path.clone();
     settings.view = limits.view.clone();
-    settings.s3.trusted_proxies = admin.proxies.get().cloned().unwrap_or_default();
-    settings.s3.domains.extend(domain.cloned());
     let gateway = Gateway::with_keys(
         settings,
         env,
         metadata,
         nodes,
         &admin.registry,
-        keys.kms.clone(),
+        admin.security.kms.clone(),
     )
     .context("cannot start the gateway")?;
-    if !admin.access.open_metrics {
+    if admin.access.names_users() {
         gateway.name_users_in_metrics();
     }
     Ok(gateway)
@@ -162,19 +87,16 @@ pub(crate) struct S3Server {
 }
 
 impl S3Server {
-    /// Starts serving on `listener`, over TLS if the process has a certificate.
+    /// Starts serving on `listener`.
     pub(crate) fn start(gateway: Gateway, listener: Listener, admin: &Admin) -> Self {
         if let Ok(address) = listener.local_addr() {
             let _ = admin.s3.set(address);
         }
         gateway.observe(admin.activity.clone());
         let (gateway, name) = (Arc::new(gateway), name_of(&listener));
-        if let Some(log) = admin.audit.get() {
-            gateway.observe(log.observer(&name));
-        }
+        gateway.observe(admin.security.audit.observer(&name));
         let _ = admin.gateway.set(Arc::downgrade(&gateway));
         let _ = admin.remotes.set(Arc::downgrade(gateway.remotes()));
-        let certificate = admin.transport.certificate();
         let stop = CancellationToken::new();
         let stopped = stop.clone();
         let jobs = gateway.run_jobs(&name);
@@ -183,10 +105,7 @@ impl S3Server {
                 stopped.cancelled().await;
                 jobs.stop().await;
             };
-            match certificate {
-                Some(tls) => gateway.serve_tls(listener, tls, stopped).await,
-                None => gateway.serve(listener, stopped).await,
-            }
+            gateway.serve(listener, stopped).await;
         });
         Self { stop, task }
     }

@@ -10,6 +10,7 @@ use enfilade_cli::commands::say;
 use enfilade_host::credentials::{RootCredentials, Token};
 use enfilade_host::files;
 use enfilade_host::settings::Capacity;
+use enfilade_host::transport::Transport;
 use enfilade_meta::env::Env;
 use enfilade_placement::Profile;
 use enfilade_placement::units::ByteSize;
@@ -60,7 +61,7 @@ struct Founder {
     enclosure: u32,
     /// The `host:port` of its metadata service.
     address: String,
-    /// Its admin API, `http://host:port`.
+    /// The `host:port` of its admin API, with or without a scheme.
     admin: String,
 }
 
@@ -94,7 +95,7 @@ pub(crate) async fn run(args: InitArgs) -> Result<()> {
     }
     let born = !config.replicas.is_empty();
     if born {
-        begin(&config).await?;
+        begin(&config, &token).await?;
     }
     let made = InitReport {
         cluster: token.cluster.to_string(),
@@ -130,7 +131,7 @@ fn load(path: &Path) -> Result<InitConfig> {
     Ok(config)
 }
 
-async fn begin(config: &InitConfig) -> Result<()> {
+async fn begin(config: &InitConfig, token: &Token) -> Result<()> {
     let file = config.credentials_file.clone().unwrap_or_default();
     let credentials = RootCredentials::find(&file)?;
     let first = config
@@ -152,8 +153,16 @@ async fn begin(config: &InitConfig) -> Result<()> {
                 meta: founder.address.clone(),
             })
             .collect(),
+        plaintext_peers: false,
     };
-    let client = AdminClient::new(&first.admin, &credentials)?;
+    // No client could trust the node before its cluster exists, but the token proves both sides.
+    let transport = Transport::of_command(token.clone(), credentials.clone())?;
+    let address = first
+        .admin
+        .split_once("://")
+        .map_or(&*first.admin, |(_, rest)| rest);
+    let client = AdminClient::peer(address.trim_end_matches('/'), &transport, true)?;
+    let client = client.signed_with(&credentials);
     client
         .post::<serde_json::Value>("birth", &birth)
         .await

@@ -2,8 +2,9 @@
 //! them in reverse. It never creates a cluster (PROTOCOLS 10).
 
 mod claim;
-mod known_replicas;
+pub(crate) mod known_replicas;
 mod registration;
+mod secrets;
 mod systemd;
 
 use std::net::SocketAddr;
@@ -24,14 +25,14 @@ use enfilade_meta::workers::Supervisor;
 use enfilade_net::Listener;
 use enfilade_placement::{EnclosureId, Incarnation};
 use enfilade_recovery::catalog;
-use prometheus::Registry;
 
-use crate::role::floor;
+pub(crate) use self::secrets::HostFacts;
 use crate::role::owner::Owner;
+use crate::role::{floor, privacy};
 
 use crate::role::drives::{self, DeferredNodes, DriveSources, Node};
 use crate::role::extraction::{ExtractionWorker, Reader};
-use crate::role::gateway::{self, KeyService, S3Server};
+use crate::role::gateway::{self, S3Server};
 use crate::role::identity::Identity;
 use crate::role::incarnation;
 use crate::role::meta::{self, Bootstrapper, Meta};
@@ -42,7 +43,6 @@ use enfilade_admin::api::routes::Admin;
 use enfilade_admin::keyring::Custodian;
 use enfilade_admin::model::directory::ProcessRole;
 use enfilade_admin::server::{AdminServer, bind};
-use enfilade_host::credentials::RootCredentials;
 use enfilade_host::limits::{Deployment, Limits};
 use enfilade_host::lock::FolderLock;
 use enfilade_host::settings::NodeConfig;
@@ -87,6 +87,9 @@ pub(crate) async fn run(args: NodeArgs) -> Result<()> {
     if let Some(owner) = Owner::of(&config) {
         owner.assume()?;
     }
+    os::restrict_new_files();
+    privacy::close(privacy::folders(&config));
+    let host = HostFacts::gather(&config, &args)?;
     let (drives, cluster) = (
         catalog::drive_folders(&config),
         config.read_token()?.cluster,
@@ -103,7 +106,7 @@ pub(crate) async fn run(args: NodeArgs) -> Result<()> {
     };
     let file = (!args.supervised).then_some(std::path::absolute(&args.config)?);
     let sources = config.node.as_ref().map(|node| drives::sources(node, file));
-    let served = serve(config, sources, args.supervised, signals).await;
+    let served = serve(config, sources, host, signals).await;
     served.map_err(explain)
 }
 
@@ -131,11 +134,11 @@ impl Stop for StopSignals {
 pub(crate) async fn serve(
     config: NodeConfig,
     drives: Option<DriveSources>,
-    supervised: bool,
+    host: HostFacts,
     mut stop: impl Stop,
 ) -> Result<()> {
     let mut process = tokio::select! {
-        started = Process::start(config, supervised) => started?,
+        started = Process::start(config, host) => started?,
         _ = stop.requested() => return Ok(()),
     };
     let mut joined = tokio::select! {
@@ -197,8 +200,9 @@ struct Process {
     limits: Limits,
     /// Whether the parent registers the enclosure, so that chain positions follow ids.
     supervised: bool,
+    /// The paths that extractors must not reach.
+    private: Vec<PathBuf>,
     env: Env,
-    keys: KeyService,
     custodian: Arc<Custodian>,
     /// The workers that follow the transport mode and the keyring.
     workers: Vec<Supervisor>,
@@ -222,18 +226,15 @@ struct Process {
 
 impl Process {
     /// Locks the folder, binds the ports, and starts the components that need no cluster.
-    async fn start(config: NodeConfig, supervised: bool) -> Result<Self> {
-        let env = Env::real();
+    async fn start(config: NodeConfig, host: HostFacts) -> Result<Self> {
+        let (env, supervised) = (Env::real(), host.supervised);
         let limits = limits_of(&config, supervised)?;
         limits.apply_to_process();
-        let token = config.read_token()?;
-        let file = config.credentials_file.clone().unwrap_or_default();
-        let credentials = RootCredentials::find(&file)?;
-        let tls = config.tls.load()?;
+        let (configured, overrides) = host.read(&config)?;
         files::make_folder(&config.folder)?;
         let lock = FolderLock::acquire(&config.folder.join("lock"))?;
-        let identity = Identity::read(&config, &token)?;
-        let transport = Transport::open(&config.folder, token, tls)?;
+        let identity = Identity::read(&config, &configured.token)?;
+        let transport = Transport::open(&config.folder, configured)?;
         if let Some(meta) = &config.meta {
             // Complete a restore that was interrupted in its last step.
             incarnation::begin(&meta.folder, identity.incarnation)?;
@@ -247,14 +248,10 @@ impl Process {
         let shard_socket = take("fragments", config.node.as_ref().map(|n| n.listen)).await?;
         let s3_socket = take("S3", config.gateway.as_ref().map(|g| g.listen)).await?;
 
-        let registry = Registry::new();
-        enfilade_admin::process::register(&registry)?;
-        let admin = Admin::new(credentials, transport, config.admin.access(), registry);
-        admin.prepare(config.audit.as_ref(), &config.trusted_proxies)?;
+        let admin = super::open_admin(&config.folder, transport, overrides)?;
         if let Some(meta) = &config.meta {
             admin.local.add_metadata(&meta.folder);
         }
-        let keys = KeyService::start(config.kms.clone(), &admin, &env)?;
         // These cannot fail: each is the only `set`.
         let _ = admin.enclosures.set(Arc::new(NoEnclosures));
         let parts = (&config, &limits);
@@ -265,6 +262,7 @@ impl Process {
         };
         let _ = admin.metadata.set(Arc::clone(&metadata));
         let custodian = Custodian::open(&admin, &env, Some(config.folder.clone())).await?;
+        admin.security.unseal();
         if let Some(meta) = &meta {
             meta.report_to(&admin);
             let birth = Bootstrapper::new(meta.service(), &identity);
@@ -276,8 +274,8 @@ impl Process {
             config,
             limits,
             supervised,
+            private: host.private,
             env,
-            keys,
             custodian,
             workers: Vec::new(),
             identity,
@@ -325,10 +323,13 @@ impl Process {
             let replica = self.meta.as_ref().map(Meta::for_restore);
             self.loader = Some(Loader::start(self.admin.connector(), id, replica, nodes));
         } else {
+            super::marker::complete(&self.config.folder)?;
             self.workers.push(self.admin.follow_transport(None));
         }
         self.custodian.settle(KEYRING_TIMEOUT).await;
         self.workers.push(self.custodian.start());
+        self.admin.settle().await;
+        privacy::close_tiers(&self.admin);
         let gateway = self.start_gateway().await?;
         self.start_extraction(gateway);
         let role = match self.config.node.is_some() || self.config.meta.is_some() {
@@ -368,23 +369,26 @@ impl Process {
         }
     }
 
-    /// Keeps the saved replica addresses current. Returns when another node has joined under this
-    /// node's number: two nodes claimed a free number at once, or this one was replaced while it
-    /// was partitioned.
+    /// Keeps the saved replica addresses current. Returns when this node's enclosure has been
+    /// removed, or another node has joined under its number: two nodes claimed a free number at
+    /// once, or this one was replaced while it was partitioned.
     async fn follow_topology(&self) -> anyhow::Error {
-        let id = self.identity.enclosure.filter(|_| !self.supervised);
-        let (Some(id), Ok(own)) = (id, self.addresses()) else {
+        let (false, Ok(own)) = (self.supervised, self.addresses()) else {
             return std::future::pending().await;
         };
-        let joined = self.config.node.is_some() || self.config.meta.is_some();
+        let is_enclosure = self.config.node.is_some() || self.config.meta.is_some();
+        let id = self.identity.enclosure.filter(|_| is_enclosure);
         let mut revision = 0;
         let mut recorder = known_replicas::Recorder::default();
         loop {
             if let Ok(view) = self.metadata.watch_shared(revision, INCARNATION_POLL).await {
                 revision = view.revision;
-                let holder = view.topology.enclosures.get(&id);
-                if let Some(holder) = holder.filter(|one| joined && !claim::is_at(one, &own)) {
-                    return claim::refusal(holder);
+                match id.map(|id| view.topology.enclosures.get(&id).ok_or(id)) {
+                    Some(Err(id)) => return claim::removal(id),
+                    Some(Ok(holder)) if !claim::is_at(holder, &own) => {
+                        return claim::refusal(holder);
+                    }
+                    _ => {}
                 }
                 if let Err(error) = recorder.update(&self.config, &view, id) {
                     tracing::warn!(%error, "failed to save the replica addresses");
@@ -433,8 +437,6 @@ impl Process {
         let nodes = Arc::new(DeferredNodes::default());
         let gateway = gateway::build(
             &self.admin,
-            &self.keys,
-            config.domain.as_ref(),
             self.env.clone(),
             Arc::clone(&self.metadata),
             Arc::clone(&nodes) as _,
@@ -455,10 +457,16 @@ impl Process {
         };
         let reader = match gateway {
             Some(gateway) => Reader::Shared(Box::new(gateway)),
-            None => Reader::Own(Box::new(self.limits.clone()), self.keys.kms()),
+            None => Reader::Own(Box::new(self.limits.clone())),
         };
         let (name, external) = (format!("enclosure {id}"), self.config.all_extractors());
-        let worker = ExtractionWorker::start(&self.admin, &self.env, name, reader, external);
+        let worker = ExtractionWorker::start(
+            &self.admin,
+            &self.env,
+            name,
+            reader,
+            (external, self.private.clone()),
+        );
         self.extraction = Some(worker);
     }
 
@@ -496,7 +504,10 @@ impl Process {
                     }
                     *self.admin.awaited.lock() = Some(error.to_string());
                     if !told {
-                        tracing::info!(%error, "waiting for the metadata service");
+                        let known = self.peers.known().into_iter();
+                        let replicas =
+                            Vec::from_iter(known.filter_map(|id| self.peers.address(id)));
+                        tracing::info!(%error, ?replicas, "waiting for the metadata service");
                         told = true;
                     }
                 }

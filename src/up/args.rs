@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use enfilade_gateway::IgnoredHeader;
-use enfilade_gateway::proxy::TrustedProxy;
+use enfilade_gateway::proxy::{Network, TrustedProxy};
 use enfilade_host::layout::DATA_DEFAULT;
 use enfilade_host::limits::named_value;
 use enfilade_host::settings::access::AdminAccess;
@@ -60,6 +60,9 @@ pub(crate) struct UpArgs {
     /// Address or network of a proxy whose X-Forwarded-For and -Proto count; repeatable.
     #[arg(long = "trusted-proxy", value_name = "CIDR", value_delimiter = ',')]
     pub(crate) trusted_proxies: Vec<TrustedProxy>,
+    /// Address or network that is served in plaintext, besides loopback; repeatable.
+    #[arg(long, value_name = "CIDR", value_delimiter = ',')]
+    pub(crate) plaintext_from: Vec<Network>,
     /// Unknown request header that S3 ignores instead of refusing; repeatable.
     #[arg(long = "ignore-header", value_name = "NAME", value_delimiter = ',')]
     pub(crate) ignored_headers: Vec<IgnoredHeader>,

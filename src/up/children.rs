@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use enfilade_admin::client::AdminClient;
-use enfilade_host::credentials::RootCredentials;
 use enfilade_host::layout::Layout;
 use enfilade_host::os;
 use enfilade_host::run_file::{ProcessState, RunEnclosure, RunFile};
@@ -43,7 +42,6 @@ pub(crate) enum Stop {
 pub(crate) struct Children {
     layout: Layout,
     program: PathBuf,
-    credentials: RootCredentials,
     transport: Transport,
     state: Mutex<State>,
 }
@@ -67,12 +65,7 @@ impl Children {
     ///
     /// # Errors
     /// When the path of this executable is unknown.
-    pub(crate) fn new(
-        layout: Layout,
-        credentials: RootCredentials,
-        transport: Transport,
-        run: RunFile,
-    ) -> Result<Self> {
+    pub(crate) fn new(layout: Layout, transport: Transport, run: RunFile) -> Result<Self> {
         let program = std::env::current_exe().context("cannot locate the enfilade executable")?;
         let state = Mutex::new(State {
             run,
@@ -81,7 +74,6 @@ impl Children {
         Ok(Self {
             layout,
             program,
-            credentials,
             transport,
             state,
         })
@@ -271,7 +263,8 @@ impl Children {
         let address = &enclosure
             .with_context(|| format!("enclosure {id} does not exist"))?
             .admin;
-        Ok(AdminClient::peer(address, &self.transport, false)?.signed_with(&self.credentials))
+        Ok(AdminClient::peer(address, &self.transport, false)?
+            .signed_with(&self.transport.root_credentials()))
     }
 
     /// Stops a process and waits for its exit. Does nothing if it is not running.

@@ -14,6 +14,7 @@ mod ports;
 mod prepare;
 mod processes;
 pub(crate) mod restore;
+mod secrets;
 pub(crate) mod slow_drives;
 
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -28,20 +29,18 @@ use enfilade_admin::server::AdminServer;
 use enfilade_gateway::Gateway;
 use enfilade_host::limits::{Deployment, LimitOverrides, Limits};
 use enfilade_host::settings::extractor::{self, Extractors};
-use enfilade_host::settings::kms::KmsConfig;
 use enfilade_host::settings::tls::TlsConfig;
 use enfilade_host::signals::StopSignals;
-use enfilade_host::transport::Transport;
 use enfilade_host::{layout, lock, os, telemetry};
 use enfilade_meta::api::MetadataClient;
 use enfilade_meta::api::root::RootView;
 use enfilade_meta::env::Env;
 use enfilade_meta::workers::Supervisor;
 use parking_lot::Mutex;
-use prometheus::Registry;
 
 use crate::role::extraction::{ExtractionWorker, Reader};
-use crate::role::gateway::{KeyService, S3Server};
+use crate::role::gateway::S3Server;
+use crate::role::privacy;
 use crate::up::args::UpArgs;
 use crate::up::banner::Banner;
 use crate::up::prepare::{PreparedFolder, prepare};
@@ -67,11 +66,9 @@ pub(crate) async fn run(args: UpArgs) -> Result<()> {
     let embedded = limits(Deployment::Embedded)?;
     let limit = os::raise_file_limit()?;
     let env = Env::real();
-    let tls = TlsConfig::from(&args.tls).load()?;
-    // Invalid Vault settings are refused before anything is created.
-    let vault = args.vault.config();
-    vault.as_ref().map(KmsConfig::load).transpose()?;
-    let audit = args.audit.settings()?;
+    // So are invalid certificates and Vault settings.
+    let overrides = secrets::overrides(&args)?;
+    os::restrict_new_files();
     let extractors = extractor::load(&args.data.join(layout::CONFIG))?;
     let prepared = prepare(&args, &env).await?;
     let limits = match prepared.description.processes {
@@ -88,23 +85,17 @@ pub(crate) async fn run(args: UpArgs) -> Result<()> {
     for warning in plan::warnings(&prepared.description) {
         tracing::warn!("{warning}");
     }
-    let registry = Registry::new();
-    enfilade_admin::process::register(&registry)?;
-    let (credentials, token) = (prepared.credentials.clone(), prepared.token.clone());
-    let transport = Transport::open_embedded(&prepared.layout, token, tls)?;
-    let admin = Admin::new(credentials, transport, args.access, registry);
+    privacy::close(vec![prepared.layout.enclosures()]);
+    let admin = secrets::open_admin(&args, &prepared, overrides)?;
     if let Some(id) = &prepared.copy {
         // Cannot fail: this is the only `set`.
         let _ = admin.copy.set(id.clone());
     }
-    admin.prepare(audit.as_ref(), &args.trusted_proxies)?;
-    let keys = KeyService::start(vault, &admin, &env)?;
     let startup = Startup {
         args,
         limits,
         env,
         admin,
-        keys,
         extractors,
         workers: Mutex::default(),
         children: OnceLock::new(),
@@ -137,7 +128,6 @@ struct Startup {
     limits: Limits,
     env: Env,
     admin: Arc<Admin>,
-    keys: KeyService,
     extractors: Extractors,
     /// The workers that follow the transport mode and the keyring.
     workers: Mutex<Vec<Supervisor>>,
@@ -163,6 +153,15 @@ impl Startup {
         self.admin.directory.enter(address, ProcessRole::Up);
         // Cannot fail: this is the only `set`.
         let _ = self.admin.ready.set(());
+    }
+
+    /// Extracts metadata in this process, which the workers know by its S3 address.
+    fn start_extraction(&self, s3: SocketAddr, gateway: &Gateway) -> ExtractionWorker {
+        let key = TlsConfig::from(&self.args.tls).key;
+        let private = [self.args.data.clone()].into_iter().chain(key).collect();
+        let external = (self.extractors.clone(), private);
+        let reader = Reader::Shared(Box::new(gateway.clone()));
+        ExtractionWorker::start(&self.admin, &self.env, s3.to_string(), reader, external)
     }
 
     /// Waits for an active master key, and then follows the keyring.
@@ -211,7 +210,6 @@ async fn start(startup: &Startup, prepared: PreparedFolder) -> Result<RunningClu
         s3,
         admin: admin_socket,
         credential_source,
-        credentials,
         ..
     } = prepared;
     startup.lock.get_or_init(|| lock);
@@ -245,22 +243,22 @@ async fn start(startup: &Startup, prepared: PreparedFolder) -> Result<RunningClu
         (Backend::One(one), gateway, shape)
     };
     disown(&startup.admin, &gateway).await?;
-    let extraction = matches!(backend, Backend::One(_)).then(|| {
-        let (name, external) = (s3_address.to_string(), startup.extractors.clone());
-        let reader = Reader::Shared(Box::new(gateway.clone()));
-        ExtractionWorker::start(&startup.admin, &startup.env, name, reader, external)
-    });
+    startup.admin.settle().await;
+    privacy::close_tiers(&startup.admin);
+    let extraction =
+        matches!(backend, Backend::One(_)).then(|| startup.start_extraction(s3_address, &gateway));
     let s3 = S3Server::start(gateway, s3, &startup.admin);
     let listed = backend.listed_address(admin_address).to_string();
     startup.announce(listed).await;
     let banner = Banner {
-        credentials: &credentials,
+        credentials: &startup.admin.transport.root_credentials(),
         source: credential_source,
         credentials_file: std::path::absolute(&credentials_file).unwrap_or(credentials_file),
         program: std::env::current_exe().unwrap_or_else(|_| "enfilade".into()),
         s3: s3_address,
         admin: admin_address,
-        certificate: startup.admin.transport.certificate_file(),
+        certificate: (startup.admin.security.overrides.certificate.as_ref())
+            .map(|files| files.certificate_file().to_owned()),
         shape,
     };
     Ok(RunningCluster {

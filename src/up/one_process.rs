@@ -137,8 +137,6 @@ impl OneProcess {
         let _ = startup.admin.nodes.set(Arc::clone(&nodes));
         let gateway = gateway::build(
             &startup.admin,
-            &startup.keys,
-            startup.args.domain.as_ref(),
             self.env.clone(),
             Arc::clone(&self.metadata),
             slow_drives::limit(nodes, startup.args.drive_write_rate, &self.env),

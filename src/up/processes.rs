@@ -61,13 +61,8 @@ impl Processes {
         let enclosures = described.map(|(member, config)| entry(&setup, member, config));
         let run = setup.run_file(enclosures.collect::<Result<_>>()?);
         run.write(&setup.layout)?;
-        let (credentials, transport) = (&startup.admin.credentials, &startup.admin.transport);
-        let children = Children::new(
-            setup.layout.clone(),
-            credentials.clone(),
-            transport.clone(),
-            run,
-        )?;
+        let transport = startup.admin.transport.clone();
+        let children = Children::new(setup.layout.clone(), transport, run)?;
         let many = Arc::new(Self {
             env: startup.env.clone(),
             args: startup.args.clone(),
@@ -155,8 +150,6 @@ impl Processes {
         let nodes = Arc::new(DeferredNodes::default());
         let gateway = gateway::build(
             &startup.admin,
-            &startup.keys,
-            startup.args.domain.as_ref(),
             self.env.clone(),
             metadata,
             Arc::clone(&nodes) as _,
@@ -273,6 +266,7 @@ impl Processes {
                 .filter(|replica| metas.contains(&replica.enclosure.get()))
                 .map(founder)
                 .collect(),
+            plaintext_peers: true,
         };
         let born = self
             .children
@@ -426,6 +420,7 @@ fn configure(setup: &ClusterSetup, args: &UpArgs, env: &Env) -> Result<Vec<NodeC
             }),
             gateway: None,
             tls: TlsConfig::from(&args.tls).for_child(),
+            plaintext_from: Vec::new(),
             trusted_proxies: args.trusted_proxies.clone(),
             kms: kms.clone(),
             extractor: setup.extractors.extractor.clone(),

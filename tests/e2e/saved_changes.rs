@@ -137,7 +137,12 @@ async fn attach_volume(cluster: &Cluster) {
         user: USER.to_owned(),
         password: PASSWORD.to_owned(),
     };
-    let admin = AdminClient::new(&format!("http://{}", cluster.admin), &root).unwrap();
+    let admin = AdminClient::new(
+        &format!("http://{}", cluster.admin),
+        "",
+        enfilade_admin::signature::Signer::new(&root),
+    )
+    .unwrap();
     let volume = json!({"volume": 1, "epoch": 1, "user": "nas", "attached": true});
     let path = format!("buckets/{BUCKET}/nas");
     admin.post::<Value>(&path, &volume).await.unwrap();

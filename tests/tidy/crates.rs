@@ -22,7 +22,10 @@ const ARROWS: &[(&str, &[&str])] = &[
         &["crates/net", "crates/crypto", "crates/digest"],
     ),
     ("crates/load", &["crates/remote"]),
-    ("crates/nas", &["crates/net", "crates/remote"]),
+    (
+        "crates/nas",
+        &["crates/crypto", "crates/net", "crates/remote"],
+    ),
     ("crates/query", &[]),
     ("crates/formats", &["crates/query"]),
     (

@@ -6,15 +6,17 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, anyhow, bail, ensure};
+use anyhow::{Context as _, Result, anyhow, ensure};
 use base64::Engine as _;
 use bytes::Bytes;
+use enfilade_crypto::tls::client;
 use enfilade_crypto::tls::connector::PeerConnector;
 use enfilade_crypto::tls::peer::Protocol;
 use enfilade_host::credentials::RootCredentials;
 use enfilade_host::layout::Layout;
 use enfilade_host::run_file::RunFile;
-use enfilade_host::transport::{Transport, certificate_link};
+use enfilade_host::security::AUTHORITY_FILE;
+use enfilade_host::transport::Transport;
 use enfilade_remote::find_cause;
 use futures::future::BoxFuture;
 use http_body_util::{BodyExt as _, Full, Limited};
@@ -30,6 +32,7 @@ use serde::de::DeserializeOwned;
 use tokio::time::timeout;
 
 use crate::model::ErrorBody;
+use crate::model::security::Authorities;
 use crate::signature::{Message, Signer};
 
 /// The maximum response size; enough to list a million volumes.
@@ -40,13 +43,10 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(120);
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Names a file with further certificates that an https client trusts.
-const CA_VARIABLE: &str = "ENFILADE_CA_CERT";
-
 /// An authenticated client of one admin API endpoint.
 pub struct AdminClient {
     base: String,
-    /// The certificates that an https client trusts besides those of the system.
+    /// The file whose certificates an https client trusts besides those of the system and the host.
     ca_file: Option<PathBuf>,
     authentication: Authentication,
     pool: Pool,
@@ -82,44 +82,17 @@ enum Pool {
 }
 
 impl AdminClient {
-    /// Creates a client for `url`, such as `https://s3.example.com:9001`.
+    /// Creates a client for `url`, such as `https://s3.example.com:9001`, which trusts the
+    /// certificates in a PEM text besides those of the system.
     ///
     /// # Errors
-    /// When `url` is malformed, or the file in `ENFILADE_CA_CERT` is.
-    pub fn new(url: &str, credentials: &RootCredentials) -> Result<Self> {
-        let ca_file = std::env::var_os(CA_VARIABLE).filter(|file| !file.is_empty());
-        let ca_file = ca_file.map(PathBuf::from);
-        Self::signed(url, ca_file.as_deref(), Signer::new(credentials))
-    }
-
-    /// Creates the client of a command. If `url` leads to the embedded cluster in `layout`, and
-    /// that has a certificate, the client uses https and by default trusts that certificate.
-    ///
-    /// # Errors
-    /// When `url` or the file with certificates is malformed.
-    pub fn for_command(
-        url: &str,
-        ca_file: Option<&Path>,
-        layout: &Layout,
-        signer: Signer,
-    ) -> Result<Self> {
-        let (uri, link) = (parse_url(url)?, certificate_link(layout));
-        match uri.authority() {
-            Some(authority) if link.exists() && is_embedded(&uri, layout) => {
-                let url = format!("https://{authority}");
-                Self::signed(&url, ca_file.or(Some(&link)), signer)
-            }
-            _ => Self::signed(url, ca_file, signer),
-        }
-    }
-
-    fn signed(url: &str, ca_file: Option<&Path>, signer: Signer) -> Result<Self> {
+    /// When `url` or the text is malformed.
+    pub fn new(url: &str, ca_pem: &str, signer: Signer) -> Result<Self> {
         let uri = parse_url(url)?;
         let https = uri.scheme_str() == Some("https");
         let builder = Client::builder(TokioExecutor::new());
         let pool = if https {
-            let config = enfilade_crypto::tls::client::config(ca_file);
-            let config = config.with_context(|| format!("--ca-cert ({CA_VARIABLE})"))?;
+            let config = client::config_from_pem(ca_pem)?;
             let mut tcp = HttpConnector::new();
             tcp.set_connect_timeout(Some(CONNECT_TIMEOUT));
             tcp.set_nodelay(true);
@@ -130,10 +103,68 @@ impl AdminClient {
         };
         Ok(Self {
             base: url.trim_end_matches('/').to_owned(),
-            ca_file: ca_file.map(Path::to_owned),
+            ca_file: None,
             authentication: Authentication::Signed(signer),
             pool,
         })
+    }
+
+    /// Creates the client of a command, which trusts `ca_file` and the authorities in the state
+    /// folder `state`, if it can read that.
+    ///
+    /// # Errors
+    /// When `url` or the file with certificates is malformed.
+    pub fn on_host(
+        url: &str,
+        ca_file: Option<&Path>,
+        state: &Path,
+        signer: Signer,
+    ) -> Result<Self> {
+        let is_https = parse_url(url)?.scheme_str() == Some("https");
+        let given = ca_file.filter(|_| is_https).map(client::read).transpose();
+        let given = given.context("--ca-cert (ENFILADE_CA_CERT)")?;
+        let own = client::read(&state.join(AUTHORITY_FILE));
+        let trusted = given.unwrap_or_default() + &own.unwrap_or_default();
+        Ok(Self {
+            ca_file: ca_file.filter(|_| is_https).map(Path::to_owned),
+            ..Self::new(url, &trusted, signer)?
+        })
+    }
+
+    /// Like [`Self::on_host`] for the folder of `up`. If `url` leads to that cluster, and it has a
+    /// certificate of its own, the client uses https and by default trusts that certificate.
+    ///
+    /// # Errors
+    /// As for that.
+    pub fn for_command(
+        url: &str,
+        ca_file: Option<&Path>,
+        layout: &Layout,
+        signer: Signer,
+    ) -> Result<Self> {
+        let (uri, link) = (parse_url(url)?, layout.certificate_link());
+        match uri.authority() {
+            Some(authority) if link.exists() && is_embedded(&uri, layout) => {
+                let url = format!("https://{authority}");
+                Self::on_host(&url, ca_file.or(Some(&link)), layout.root(), signer)
+            }
+            _ => Self::on_host(url, ca_file, layout.root(), signer),
+        }
+    }
+
+    /// The cluster's certificate authorities in PEM form; empty if it has none.
+    ///
+    /// # Errors
+    /// As for [`AdminClient::get`].
+    pub async fn authorities(&self) -> Result<String> {
+        match self.get::<Authorities>("ca").await {
+            Ok(authorities) => Ok(authorities.pem),
+            // An earlier release lacks the route, and refuses it to most users.
+            Err(error) if error.downcast_ref().is_some_and(is_without_authority) => {
+                Ok(String::new())
+            }
+            Err(error) => Err(error),
+        }
     }
 
     /// The URL of the admin API.
@@ -215,13 +246,15 @@ impl AdminClient {
         let (status, bytes) = self
             .send(method, &format!("/admin/v1/{path}"), body)
             .await?;
-        if !status.is_success() {
-            let failure = serde_json::from_slice::<ErrorBody>(&bytes);
-            let text = failure.map_or_else(|_| format!("HTTP status {status}"), |f| f.error);
-            let text = format!("{}: {text}", self.base);
-            bail!(Refusal { status, text });
-        }
+        ensure!(status.is_success(), self.refusal(status, &bytes));
         Ok(bytes)
+    }
+
+    fn refusal(&self, status: StatusCode, body: &[u8]) -> Refusal {
+        let failure = serde_json::from_slice::<ErrorBody>(body);
+        let text = failure.map_or_else(|_| format!("HTTP status {status}"), |f| f.error);
+        let text = format!("{}: {text}", self.base);
+        Refusal { status, text }
     }
 
     /// The epoch in which a NAS volume is attached to a bucket. It needs no valid credentials.
@@ -257,12 +290,12 @@ impl AdminClient {
             if matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) {
                 return Ok(None);
             }
-            let text = format!("{}{path}: HTTP status {status}", self.base);
-            ensure!(status.is_success(), Refusal { status, text });
             let body = Limited::new(response.into_body(), RESPONSE_MAX);
             let body = body.collect().await;
             let body = body.map_err(|error| anyhow!("failed to read the response: {error}"))?;
-            Ok(Some(serde_json::from_slice(&body.to_bytes())?))
+            let body = body.to_bytes();
+            ensure!(status.is_success(), self.refusal(status, &body));
+            Ok(Some(serde_json::from_slice(&body)?))
         };
         let targets = timeout(REQUEST_TIMEOUT, exchange).await;
         targets.with_context(|| format!("request to the admin API at {} timed out", self.base))?
@@ -274,7 +307,7 @@ impl AdminClient {
     /// As for [`AdminClient::get`].
     pub async fn metrics(&self) -> Result<String> {
         let (status, bytes) = self.send(Method::GET, "/metrics", Bytes::new()).await?;
-        ensure!(status.is_success(), "{}: HTTP status {status}", self.base);
+        ensure!(status.is_success(), self.refusal(status, &bytes));
         Ok(String::from_utf8_lossy(&bytes).into_owned())
     }
 
@@ -347,7 +380,8 @@ impl AdminClient {
             let inner = find_cause::<io::Error>(&error).and_then(io::Error::get_ref);
             let advice = match find_cause(&error) {
                 Some(rustls::Error::InvalidCertificate(_)) => {
-                    " (pass its certificate or its authority with --ca-cert)"
+                    " (pass its authority with --ca-cert; `enfilade security ca` prints the \
+                     cluster's on a node)"
                 }
                 _ if error.is_connect()
                     && (is_cut(&error) || inner.is_some_and(|it| is_cut(it))) =>
@@ -363,6 +397,10 @@ impl AdminClient {
             ))
         })
     }
+}
+
+fn is_without_authority(refusal: &Refusal) -> bool {
+    matches!(refusal.status.as_u16(), 403 | 404 | 409)
 }
 
 fn parse_url(url: &str) -> Result<Uri> {

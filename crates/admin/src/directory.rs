@@ -105,18 +105,10 @@ impl Directory {
 
     /// Starts to announce this process under its admin address.
     pub fn enter(&self, address: String, role: ProcessRole) {
-        let Some(admin) = self.admin.upgrade() else {
-            return;
-        };
-        let https = match admin.transport.certificate() {
-            _ if admin.transport.requires_tls() => Https::Required,
-            Some(_) => Https::Optional,
-            None => Https::Off,
-        };
         *self.own.lock() = Some(Announcement {
             address,
             role,
-            https,
+            https: Https::Off,
             time_ms: 0,
             stopped: false,
         });
@@ -207,9 +199,18 @@ impl Directory {
 
     /// The announcement of this process, dated now.
     fn own(&self) -> Option<Announcement> {
-        let own = self.own.lock();
-        let time_ms = self.env.clock.wall_ms();
-        own.clone().map(|own| Announcement { time_ms, ..own })
+        let admin = self.admin.upgrade()?;
+        let https = match admin.security.ingress.tls().is_available() {
+            _ if admin.transport.requires_tls() => Https::Required,
+            true => Https::Optional,
+            false => Https::Off,
+        };
+        let (own, time_ms) = (self.own.lock().clone()?, self.env.clock.wall_ms());
+        Some(Announcement {
+            https,
+            time_ms,
+            ..own
+        })
     }
 
     /// The admin address of this process, once it has started.
@@ -294,12 +295,14 @@ fn entries(topology: &Topology, announced: impl IntoIterator<Item = Announcement
 
 async fn keep_announcing(admin: Weak<Admin>, env: Env) {
     let mut due: BTreeMap<String, Duration> = BTreeMap::new();
+    let mut announced = None;
     loop {
         if let Some(admin) = admin.upgrade()
             && let Some(own) = admin.directory.own()
         {
             let now = env.clock.now();
-            due.retain(|_, at| *at > now);
+            let is_same = announced.replace(own.https) == Some(own.https);
+            due.retain(|_, at| is_same && *at > now);
             let mut registrars = admin.directory.registrars(&admin.monitor.view());
             registrars.retain(|address| !due.contains_key(address));
             let sent = join_all(registrars.iter().map(|to| announce(&admin, to, &own))).await;

@@ -1,15 +1,16 @@
-//! The worker that applies the cluster's transport policy to this process, and advances changes.
+//! The worker that applies the cluster's transport policy and security settings to this process,
+//! and advances changes of that policy.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Result, bail};
 use enfilade_crypto::tls::peer::Mode;
 use enfilade_host::transport::Transport;
 use enfilade_host::transport::policy::{Member, Policy, enclosure_name, gateway_name};
 use enfilade_meta::api::document::{DocumentEdit, Documents};
 use enfilade_meta::api::root::{RootRefusal, RootView};
-use enfilade_meta::env::{self, Env};
+use enfilade_meta::env::Env;
 use enfilade_meta::workers::Supervisor;
 use enfilade_placement::EnclosureId;
 use tokio_util::sync::CancellationToken;
@@ -104,20 +105,13 @@ impl Follower {
             .await?;
         self.revision = view.revision;
         let admin = Arc::clone(&self.admin);
-        let cache = admin.documents()?;
-        let documents = cache.refresh().await?;
-        let policy = Policy::read(&documents)?;
+        let (view, documents, policy) = admin.follow().await?;
         self.idle = policy.phase.is_none();
-        let (transport, keyring) = (self.transport.clone(), self.admin.keyring.clone());
-        let applied = policy.clone();
-        env::spawn_blocking(move || transport.apply(&applied, &keyring))
-            .await
-            .context("failed to apply the transport policy")??;
         let edits = self.edits(policy, &documents, &view)?;
         if edits.is_empty() {
             return Ok(());
         }
-        match cache.edit(&self.env, edits, None).await? {
+        match admin.documents()?.edit(&self.env, edits, None).await? {
             // Stale: another process was faster.
             Ok(_) | Err(RootRefusal::StaleDocument) => Ok(()),
             Err(refusal) => bail!("cannot record the transport state: {refusal}"),
@@ -132,9 +126,9 @@ impl Follower {
         view: &RootView,
     ) -> Result<Vec<DocumentEdit>> {
         let saved = self.transport.saved();
-        if let Some(step) = saved.step.filter(|step| *step > policy.step) {
+        if saved.step > Some(policy.step) {
             // A restored backup must not switch TLS off.
-            return Ok(vec![policy.supersede(step, saved.mode).edit()?]);
+            return Ok(vec![policy.supersede(&saved).edit()?]);
         }
         let name = self.enclosure.map(enclosure_name);
         let name = name.unwrap_or_else(|| gateway_name(&saved.id));

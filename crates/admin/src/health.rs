@@ -92,18 +92,11 @@ impl Admin {
             }
             anyhow::Ok(facts)
         };
-        let (facts, backups) = tokio::join!(facts, self.backups(&known));
+        let (facts, backups, security) =
+            tokio::join!(facts, self.backups(&known), self.security_findings());
         let mut status = match &facts {
             Ok(facts) => status::build(facts, &self.processes()),
-            Err(error) => {
-                // A blocked port may be the cause.
-                let (view, processes) = (self.monitor.view(), self.processes());
-                let failed = ports::unreachable(view.topology.enclosures.values().collect()).await;
-                let mut status = status::unknown(&format!("{error:#}"), &processes);
-                status.findings.extend(failed.iter().map(ports::finding));
-                status.unreachable_ports = failed;
-                status
-            }
+            Err(error) => self.unknown_status(error).await,
         };
         let awaited = self.awaited.lock().clone();
         let awaited = awaited.filter(|_| self.ready.get().is_none());
@@ -129,6 +122,7 @@ impl Admin {
         status.add(codes::BACKUPS_FAILING, overdue);
         status.add(codes::CENSUS_OUTDATED, outdated);
         self.report_keys(&mut status);
+        status.findings.extend(security);
         if let Ok(documents) = self.documents() {
             // Without the metadata service, the last known documents apply.
             if let Ok(facts) = &facts {
@@ -151,6 +145,16 @@ impl Admin {
         if self.exports_status() {
             self.monitor.set_status(Some(status.clone()));
         }
+        status
+    }
+
+    /// The status without facts. A blocked port may be the cause of `error`.
+    async fn unknown_status(&self, error: &anyhow::Error) -> model::Status {
+        let (view, processes) = (self.monitor.view(), self.processes());
+        let failed = ports::unreachable(view.topology.enclosures.values().collect()).await;
+        let mut status = status::unknown(&format!("{error:#}"), &processes);
+        status.findings.extend(failed.iter().map(ports::finding));
+        status.unreachable_ports = failed;
         status
     }
 

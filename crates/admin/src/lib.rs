@@ -19,6 +19,7 @@ mod monitor;
 pub mod process;
 mod quotas;
 mod ranking;
+mod security;
 pub mod server;
 pub mod signature;
 pub mod status;

@@ -59,7 +59,7 @@ impl LocalDrives {
     }
 
     /// The folders in which the process stores data. Does not touch the devices.
-    pub(super) fn folders(&self) -> Folders {
+    pub fn folders(&self) -> Folders {
         let engines = self.nodes().into_iter().flat_map(|node| node.engines());
         Folders {
             drives: engines.filter_map(|engine| folder(&engine)).collect(),

@@ -23,7 +23,9 @@ use crate::model::states::VolumeStatus;
 
 pub use self::buckets::{bucket_settings, import, nas, replication, survey};
 pub use self::cluster::roles::{MetaDevice, RoleLevel, Upgrade};
-pub use self::cluster::{directory, doctor, events, growth, health, inline, jobs, join, keyring};
+pub use self::cluster::{
+    directory, doctor, events, growth, health, inline, jobs, join, keyring, security,
+};
 pub use self::hardware::local::{
     FileSystem, LocalDoubt, LocalDrive, LocalQuery, LocalReport, Space, UnreachablePort,
 };
@@ -509,8 +511,7 @@ pub struct ErrorBody {
     pub error: String,
 }
 
-/// `POST /admin/v1/birth`: the bootstrap parameters. Also the file format of `enfilade cluster
-/// init`.
+/// `POST /admin/v1/birth`: the bootstrap parameters.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct BootstrapRequest {
@@ -522,6 +523,9 @@ pub struct BootstrapRequest {
     pub open_volumes: u32,
     /// The enclosures that hold the initial metadata replicas.
     pub replicas: Vec<InitialReplica>,
+    /// Whether the processes talk to each other without TLS, as those on one host may.
+    #[serde(default)]
+    pub plaintext_peers: bool,
 }
 
 /// An enclosure that holds an initial metadata replica.

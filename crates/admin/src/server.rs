@@ -11,9 +11,7 @@ use anyhow::{Context as _, Result};
 use axum::Router;
 use axum::response::{IntoResponse as _, Response};
 use enfilade_crypto::tls::peer::SERVER_NAME;
-use enfilade_gateway::proxy::{self, TrustedProxy};
 use enfilade_gateway::throttle::Proof;
-use enfilade_host::transport::Transport;
 use enfilade_meta::connections::{Acceptor, Connection, Stream};
 use enfilade_meta::descriptors::Port;
 use enfilade_meta::env::Env;
@@ -55,6 +53,12 @@ pub(crate) struct Client {
     pub(crate) secure: bool,
 }
 
+impl Client {
+    pub(crate) fn of(request: &http::request::Parts) -> Self {
+        request.extensions.get().copied().unwrap_or_default()
+    }
+}
+
 /// The extension of a request that arrived over mutual TLS.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct FromPeer;
@@ -91,12 +95,9 @@ impl AdminServer {
             HEADER_TIMEOUT,
             clock,
         );
-        let transport = admin.transport.clone();
-        let proxies: Arc<[_]> = admin.proxies.get().cloned().unwrap_or_default().into();
-        let router = router(admin);
+        let router = router(Arc::clone(&admin));
         let handler = move |connection, watcher| {
-            let (transport, proxies) = (transport.clone(), Arc::clone(&proxies));
-            serve(connection, watcher, router.clone(), transport, proxies)
+            serve(connection, watcher, router.clone(), Arc::clone(&admin))
         };
         let task =
             tokio::spawn(acceptor.serve(stop.clone().cancelled_owned(), DRAIN_TIMEOUT, handler));
@@ -112,20 +113,15 @@ impl AdminServer {
     }
 }
 
-async fn serve(
-    connection: Connection,
-    watcher: Watcher,
-    router: Router,
-    transport: Transport,
-    proxies: Arc<[TrustedProxy]>,
-) {
-    let peer = connection.peer_ip();
+async fn serve(connection: Connection, watcher: Watcher, router: Router, admin: Arc<Admin>) {
+    let (peer, local) = (connection.peer_ip(), connection.local_ip());
+    let (transport, ingress) = (&admin.transport, admin.security.ingress.clone());
     let accepted = Stream::accept(connection, |name| match name {
         Some(SERVER_NAME) => Some(transport.tls().server_config()),
         Some(enrolment::SERVER_NAME) => Authority::of(&transport.token())
             .and_then(Authority::server_config)
             .ok(),
-        _ => transport.certificate().map(|tls| tls.config()),
+        _ => ingress.tls().config(name, local),
     });
     let connection = match accepted.await {
         Ok(stream) => stream,
@@ -136,7 +132,7 @@ async fn serve(
     let router = TowerToHyperService::new(router);
     let proof = Proof::default();
     let service = service_fn(move |mut request: Request<Incoming>| {
-        let behind = proxy::forwarded(&proxies, (peer, secure), request.headers());
+        let behind = ingress.forwarded((peer, secure), request.headers());
         let (peer, secure) = behind.unwrap_or((peer, secure));
         request.extensions_mut().insert(proof.clone());
         request.extensions_mut().insert(Client { peer, secure });

@@ -2,6 +2,7 @@
 //! or discarded.
 
 use enfilade_gateway::unreadable_documents;
+use enfilade_host::security::SecuritySettings;
 use enfilade_meta::api::class::ClassCatalog;
 use enfilade_meta::api::document::{Documents, Unreadable};
 use enfilade_meta::api::root::RootView;
@@ -20,6 +21,7 @@ pub(crate) fn all(view: &RootView, documents: &Documents) -> Vec<Unreadable> {
         catalog.map_or_default(|catalog| catalog.unreadable().to_vec()),
         documents.unreadable::<Entry>(),
         documents.unreadable::<History>(),
+        documents.unreadable::<SecuritySettings>(),
         documents.unreadable::<Settings>(),
         documents.unreadable::<StoredDrains>(),
     ]

@@ -4,6 +4,7 @@ pub(crate) mod costs;
 pub(crate) mod events;
 pub(crate) mod job;
 pub(crate) mod monitoring;
+pub(crate) mod security;
 pub(crate) mod settings;
 pub(crate) mod status;
 pub(crate) mod support;
@@ -16,6 +17,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::{Result, ensure};
 use clap::{Args, Subcommand};
+use enfilade_admin::client::AdminClient;
 use enfilade_admin::model;
 use enfilade_admin::model::join::{IssuedJoinToken, JoinTokenInfo, JoinTokenRequest};
 use enfilade_crypto::tls::peer::Mode;
@@ -239,7 +241,11 @@ async fn switch_tls(args: &ChangeArgs, enabled: bool) -> Result<()> {
 /// Begins or resumes a change, and waits for its end.
 async fn change(args: &ChangeArgs, path: &str, request: &serde_json::Value) -> Result<Progress> {
     let client = client(&args.admin)?;
-    let mut progress: Progress = client.post(path, request).await?;
+    follow(&client, client.post(path, request).await?).await
+}
+
+/// Waits for the end of a change.
+async fn follow(client: &AdminClient, mut progress: Progress) -> Result<Progress> {
     let mut changed = Instant::now();
     while let Some(phase) = progress.phase {
         ensure!(

@@ -25,7 +25,7 @@ use enfilade_host::layout::DATA_DEFAULT;
 use futures::future::LocalBoxFuture;
 
 use crate::bucket::{class, object, search};
-use crate::cluster::{events, job, monitoring, settings, status, support, top, upgrade};
+use crate::cluster::{events, job, monitoring, security, settings, status, support, top, upgrade};
 use crate::hardware::{chain, enclosure, plan, rebalance, volume};
 use crate::metadata::partition;
 use crate::remote::replication;
@@ -74,7 +74,7 @@ pub enum Command {
     SupportBundle(support::SupportArgs),
     /// Writes the configuration of Prometheus and Grafana for this cluster.
     ///
-    /// If the metrics need credentials, it adds a user with the policy `monitor`.
+    /// Unless the whole cluster is on loopback, it adds a user with the policy `monitor`.
     Monitoring(monitoring::MonitoringArgs),
     /// Ranks users, buckets or prefixes by their recent bytes, requests or latency.
     Top(top::TopArgs),
@@ -105,6 +105,9 @@ pub enum Command {
     /// Shows or changes cluster-wide settings.
     #[command(subcommand)]
     Settings(settings::SettingsCommand),
+    /// Manages certificates, plaintext, proxies, the audit log, Vault and the root password.
+    #[command(subcommand)]
+    Security(security::SecurityCommand),
     /// Lists metadata groups, splits partitions and moves replicas.
     #[command(subcommand)]
     Partition(partition::PartitionCommand),
@@ -198,6 +201,7 @@ pub fn run(command: Command) -> Running {
             Command::Qos(command) => qos::run(&command).await,
             Command::Quota(command) => quota::run(&command).await,
             Command::Settings(command) => settings::run(&command).await,
+            Command::Security(command) => security::run(&command).await,
             Command::Partition(command) => partition::run(&command).await,
             Command::Upgrade(command) => upgrade::run(&command).await,
             Command::Bucket(command) => bucket::run(&command).await,

@@ -7,4 +7,6 @@ mod sandbox;
 
 pub use extract::{EXTRACTOR_VERSION, External, Program, ProgramRunner, extract_fields};
 pub use fields::{Extracted, FieldValue};
-pub use sandbox::{Failure, Limits, ParquetScan, Sandbox, Source, SourceError, run_if_child};
+pub use sandbox::{
+    Failure, Limits, ParquetScan, Sandbox, Source, SourceError, can_hide_files, run_if_child,
+};

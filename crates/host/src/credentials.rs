@@ -9,11 +9,13 @@ use std::str::FromStr;
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use enfilade_meta::env::Env;
 use enfilade_placement::ClusterId;
+use serde::{Deserialize, Serialize};
 
 use crate::files::{self, Secrecy};
 
-/// The root credentials next to the default configuration of a node.
-pub const CREDENTIALS_DEFAULT: &str = "/etc/enfilade/credentials";
+/// The file in a state folder with the root credentials that its process uses, if they have come
+/// from its cluster.
+pub const CREDENTIALS_FILE: &str = "credentials";
 
 /// Names the root user.
 pub const USER_VARIABLE: &str = "ENFILADE_ROOT_USER";
@@ -24,7 +26,7 @@ pub const PASSWORD_VARIABLE: &str = "ENFILADE_ROOT_PASSWORD";
 const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
 
 /// The root user: S3 access key and secret key, and user and password of the admin API.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RootCredentials {
     /// The access key.
     pub user: String,

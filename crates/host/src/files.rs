@@ -2,7 +2,7 @@
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write as _};
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _, PermissionsExt as _};
 use std::path::Path;
 
 use anyhow::{Context as _, Result};
@@ -75,6 +75,21 @@ pub fn make_folder(path: &Path) -> Result<()> {
     make().with_context(|| format!("cannot create the folder {}", path.display()))
 }
 
+/// Takes all access to a folder from the users outside its group. A missing folder is no error.
+pub fn close_folder(path: &Path) {
+    let Ok(found) = path.metadata() else {
+        return;
+    };
+    let mode = found.permissions().mode();
+    // A sticky folder, such as /tmp, is meant to be shared.
+    if found.is_dir() && mode & 0o007 != 0 && mode & 0o1000 == 0 {
+        let closed = fs::set_permissions(path, fs::Permissions::from_mode(mode & !0o007));
+        if let Err(error) = closed {
+            tracing::warn!(folder = %path.display(), %error, "other users can read this folder");
+        }
+    }
+}
+
 /// Syncs the entries of a folder.
 ///
 /// # Errors
@@ -110,8 +125,6 @@ pub fn decode(bytes: &[u8]) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use std::os::unix::fs::PermissionsExt as _;
-
     use super::*;
 
     #[test]

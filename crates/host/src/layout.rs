@@ -51,12 +51,17 @@ impl Layout {
 
     /// Generated root credentials.
     pub fn credentials(&self) -> PathBuf {
-        self.root.join("credentials")
+        self.root.join(crate::credentials::CREDENTIALS_FILE)
     }
 
     /// The cluster's token.
     pub fn token(&self) -> PathBuf {
         self.root.join("token")
+    }
+
+    /// The link to the cluster's own certificate; it exists only if `up` was given one.
+    pub fn certificate_link(&self) -> PathBuf {
+        self.root.join("certificate.link")
     }
 
     /// The list of processes and their addresses.

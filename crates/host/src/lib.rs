@@ -15,6 +15,7 @@ pub mod parse;
 pub mod plural;
 mod queue;
 pub mod run_file;
+pub mod security;
 pub mod settings;
 pub mod shell;
 pub mod signals;

@@ -3,12 +3,14 @@
 use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
+use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Result, bail};
+use rustix::fs::Mode;
 use rustix::process::{
     DumpableBehavior, Pid, Resource, Signal, getrlimit, kill_process, set_dumpable_behavior,
-    setrlimit,
+    setrlimit, umask,
 };
 use tokio::net::TcpSocket;
 
@@ -83,8 +85,39 @@ pub fn switch_user(user: u32, group: u32, groups: &[u32]) -> io::Result<()> {
     check(unsafe { libc::setgid(group) })?;
     // SAFETY: the call takes no pointer.
     check(unsafe { libc::setuid(user) })?;
-    // The change has given the files in /proc/self, which the metrics read, to root.
-    Ok(set_dumpable_behavior(DumpableBehavior::Dumpable)?)
+    // The change has reset this to the system's default.
+    forbid_core_dumps()
+}
+
+/// Keeps the memory of this process, with its keys and passwords, out of core dumps. A size limit
+/// would not: the kernel ignores it if a program or a socket receives the dumps.
+///
+/// # Errors
+/// When the kernel refuses.
+pub fn forbid_core_dumps() -> io::Result<()> {
+    Ok(set_dumpable_behavior(DumpableBehavior::NotDumpable)?)
+}
+
+/// Closes all files that this process creates to the users outside its group, as the systemd unit
+/// does. A stricter mask stays.
+pub fn restrict_new_files() {
+    let unit = Mode::WGRP | Mode::RWXO;
+    umask(umask(unit) | unit);
+}
+
+/// The name of this host, and its fully qualified name if the resolver knows one in time.
+pub fn host_names() -> Vec<String> {
+    let short = rustix::system::uname()
+        .nodename()
+        .to_string_lossy()
+        .into_owned();
+    let lookup = Command::new("timeout")
+        .args(["2", "hostname", "--fqdn"])
+        .output();
+    let full = lookup
+        .ok()
+        .and_then(|output| String::from_utf8(output.stdout).ok());
+    vec![short, full.unwrap_or_default().trim().to_owned()]
 }
 
 /// The size in bytes of the file system that contains `folder`.

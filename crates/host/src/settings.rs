@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, Result, bail, ensure};
 use enfilade_formats::External;
 use enfilade_gateway::IgnoredHeader;
-use enfilade_gateway::proxy::TrustedProxy;
+use enfilade_gateway::proxy::{Network, TrustedProxy};
 use enfilade_placement::units::ByteSize;
 use enfilade_placement::{ChainId, DriveId, EnclosureId, Topology};
 use serde::{Deserialize, Serialize};
@@ -28,8 +28,11 @@ use self::tls::TlsConfig;
 use crate::credentials::Token;
 use crate::files;
 use crate::limits::{Deployment, LimitOverrides, Limits};
-use crate::settings::access::AdminAccess;
+use crate::settings::access::{AdminAccess, MetricsAccess};
 use crate::transport::current_token;
+
+/// The configuration file that the set-up commands write by default, and the systemd unit reads.
+pub const CONFIG_DEFAULT: &str = "/etc/enfilade/node.toml";
 
 /// `ENFILADE_NODE_META__LISTEN=127.0.0.1:7001` overrides `listen` in `[meta]`.
 pub const OVERRIDE_PREFIX: &str = "ENFILADE_NODE_";
@@ -74,6 +77,9 @@ pub struct NodeConfig {
     /// The proxies whose forwarding headers name the client, on the S3 and the admin port.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub trusted_proxies: Vec<TrustedProxy>,
+    /// The networks that are served in plaintext, instead of the cluster's.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub plaintext_from: Vec<Network>,
     /// Metrics, health and the admin API.
     pub admin: AdminConfig,
     /// The certificate for clients, and whether plaintext is refused.
@@ -82,7 +88,7 @@ pub struct NodeConfig {
     /// An external key management service for SSE-KMS.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kms: Option<KmsConfig>,
-    /// The audit log; off if absent.
+    /// An audit log, whatever the cluster's setting.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub audit: Option<AuditSettings>,
     /// A program that extracts further fields from objects, for the role `node`.
@@ -130,9 +136,9 @@ pub struct AdminConfig {
     /// Whether users may authenticate with HTTP Basic.
     #[serde(default = "open", skip_serializing_if = "is_open")]
     basic_auth: bool,
-    /// Whether `/metrics` needs no credentials.
-    #[serde(default = "open", skip_serializing_if = "is_open")]
-    open_metrics: bool,
+    /// Whether `/metrics` needs no credentials; by default, only on loopback.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    open_metrics: Option<bool>,
     /// Whether `/health` needs no credentials.
     #[serde(default = "open", skip_serializing_if = "is_open")]
     open_health: bool,
@@ -145,7 +151,11 @@ impl AdminConfig {
             listen,
             advertise: None,
             basic_auth: access.basic_auth,
-            open_metrics: access.open_metrics,
+            open_metrics: match access.metrics {
+                MetricsAccess::Nobody => Some(false),
+                MetricsAccess::Loopback => None,
+                MetricsAccess::Anyone => Some(true),
+            },
             open_health: access.open_health,
         }
     }
@@ -154,7 +164,11 @@ impl AdminConfig {
     pub fn access(&self) -> AdminAccess {
         AdminAccess {
             basic_auth: self.basic_auth,
-            open_metrics: self.open_metrics,
+            metrics: match self.open_metrics {
+                Some(false) => MetricsAccess::Nobody,
+                None => MetricsAccess::Loopback,
+                Some(true) => MetricsAccess::Anyone,
+            },
             open_health: self.open_health,
         }
     }
@@ -399,7 +413,7 @@ impl NodeConfig {
             let distinct = folders.len().min(uuids.len()) == node.drives.len();
             ensure!(distinct, "node.drives: a folder or uuid is listed twice");
         }
-        self.tls.check(self.gateway.is_some())?;
+        self.tls.check()?;
         self.audit.iter().try_for_each(AuditSettings::check)?;
         ensure!(
             (self.extractor.is_none() && self.extractors.is_empty()) || self.node.is_some(),

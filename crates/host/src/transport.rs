@@ -1,12 +1,12 @@
-//! The security of a process's connections: its cluster token, mutual TLS towards its peers, and
-//! the certificate for its clients. The token and the mode follow a cluster-wide [`policy`].
+//! What a process must share with its peers before it can reach the metadata: the cluster token,
+//! the mode of mutual TLS, and the root password. All three follow a cluster-wide [`policy`].
 
+mod passwords;
 pub mod policy;
 mod saved;
 #[cfg(test)]
 mod tests;
 
-use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -16,26 +16,20 @@ use anyhow::{Context as _, Result, ensure};
 use enfilade_crypto::Keyring;
 use enfilade_crypto::tls::connector::PeerConnector;
 use enfilade_crypto::tls::peer::{Mode, PeerTls};
-use enfilade_crypto::tls::server::ServerTls;
-use enfilade_meta::env::{self, Env};
+use enfilade_gateway::root_user::RootUser;
 use enfilade_meta::wire::{Identity, Peers, dial_tcp};
-use enfilade_meta::workers::Supervisor;
 use enfilade_placement::{EnclosureId, Incarnation};
 use parking_lot::Mutex;
-use tokio_util::sync::CancellationToken;
 
+pub use self::passwords::NamedPassword;
+use self::passwords::Passwords;
 use self::policy::Policy;
 use self::saved::Saved;
-pub use self::saved::{current_token, start_with_tls};
-use crate::credentials::{RootCredentials, Token};
-use crate::layout::Layout;
-use crate::settings::tls::{LoadedTls, name_setting};
+pub use self::saved::{current_token, random_id, start_with_tls};
+use crate::credentials::{CREDENTIALS_FILE, RootCredentials, Token};
 
 /// The HTTP Basic user with which processes call each other; the password is the token.
 pub const PEER_USER: &str = "cluster-token";
-
-/// The interval between reads of the certificate and its key.
-const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The time that a peer has to show whether it shares this process's token.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(1);
@@ -43,86 +37,119 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 /// The interval between such checks while the metadata service is unreachable.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The token and the TLS state of a process. Clones share them.
+/// What a process is started with.
+#[derive(Debug, Clone)]
+pub struct Configured {
+    pub token: Token,
+    pub root: RootCredentials,
+    /// Whether it refuses plaintext on every port.
+    pub requires_tls: bool,
+    /// Whether it is `up` or one of its children, which all get the same root credentials.
+    pub is_embedded: bool,
+    /// The token file of `up`, which follows rotations.
+    pub token_file: Option<PathBuf>,
+}
+
+/// The token, the TLS state and the root user of a process. Clones share them.
 #[derive(Clone)]
 pub struct Transport(Arc<Shared>);
 
 struct Shared {
     tls: PeerTls,
-    settings: LoadedTls,
-    /// The token that the process was started with.
-    configured: Token,
+    root: RootUser,
+    configured: Configured,
     saved: Mutex<Saved>,
+    /// Held during a change, so that readers of `saved` never wait for the file system.
+    changing: Mutex<()>,
     /// The state folder; `None` in tests.
     folder: Option<PathBuf>,
-    /// The token file of an embedded cluster, which follows rotations.
-    token_file: Option<PathBuf>,
     /// Whether the policy has been unreadable for a while.
     cut_off: AtomicBool,
-    _reloader: Option<Supervisor>,
+}
+
+#[cfg(any(test, feature = "test-util"))]
+impl Configured {
+    /// For a node with random root credentials.
+    pub fn sample(token: Token) -> Self {
+        Self {
+            token,
+            root: RootCredentials::generate(&enfilade_meta::env::Env::real()),
+            requires_tls: false,
+            is_embedded: false,
+            token_file: None,
+        }
+    }
 }
 
 impl Transport {
     /// Resumes from the state in `folder`, which the caller has locked.
     ///
     /// # Errors
-    /// When the state file is unreadable or malformed.
-    pub fn open(folder: &Path, token: Token, tls: LoadedTls) -> Result<Self> {
-        Self::new(Some(folder), None, token, tls)
-    }
-
-    /// Like [`Transport::open`], for `up`. Also keeps the token file current, and links the
-    /// certificate into the folder, where commands find it.
-    ///
-    /// # Errors
-    /// When the folder cannot be read or written.
-    pub fn open_embedded(layout: &Layout, token: Token, tls: LoadedTls) -> Result<Self> {
-        let transport = Self::new(Some(layout.root()), Some(layout.token()), token, tls)?;
-        if transport.token() != transport.0.configured {
-            transport.token().write(&layout.token())?;
+    /// When the folder cannot be read or written, or the state file is malformed.
+    pub fn open(folder: &Path, configured: Configured) -> Result<Self> {
+        let transport = Self::new(Some(folder), configured)?;
+        let configured = &transport.0.configured;
+        if let Some(file) = &configured.token_file
+            && transport.token() != configured.token
+        {
+            transport.token().write(file)?;
         }
-        let link = certificate_link(layout);
-        let linked = match std::fs::remove_file(&link) {
-            Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
-            _ => transport
-                .certificate_file()
-                .map_or(Ok(()), |file| std::os::unix::fs::symlink(file, &link)),
-        };
-        linked.with_context(|| format!("cannot replace {}", link.display()))?;
         Ok(transport)
     }
 
-    /// A transport without a state folder or a certificate.
-    #[cfg(any(test, feature = "test-util"))]
-    pub fn ephemeral(token: Token) -> Self {
-        Self::new(None, None, token, LoadedTls::default()).expect("the token is valid")
+    /// The transport of a command, which has no state folder.
+    ///
+    /// # Errors
+    /// When the token's credential is not a valid header value.
+    pub fn of_command(token: Token, root: RootCredentials) -> Result<Self> {
+        let configured = Configured {
+            token,
+            root,
+            requires_tls: true,
+            is_embedded: false,
+            token_file: None,
+        };
+        Self::new(None, configured)
     }
 
-    fn new(
-        folder: Option<&Path>,
-        token_file: Option<PathBuf>,
-        configured: Token,
-        settings: LoadedTls,
-    ) -> Result<Self> {
-        let saved = Saved::read(folder, &configured)?;
+    /// A transport without a state folder.
+    #[cfg(any(test, feature = "test-util"))]
+    pub fn ephemeral(token: Token) -> Self {
+        Self::new(None, Configured::sample(token)).expect("the token is valid")
+    }
+
+    fn new(folder: Option<&Path>, configured: Configured) -> Result<Self> {
+        let mut saved = Saved::read(folder, &configured.token)?;
+        if let Some(root) = saved.root.as_mut().filter(|_| configured.is_embedded) {
+            root.follow_configuration(&configured.root);
+            folder.map(|folder| saved.write(folder)).transpose()?;
+        }
+        if let Some((folder, root)) = folder.zip(saved.root.as_ref())
+            && root.current.credentials != configured.root
+            && !configured.is_embedded
+        {
+            // The configured file may have been edited since the cluster named the password.
+            (root.current.credentials).write(&folder.join(CREDENTIALS_FILE))?;
+        }
         let mode = match saved.mode {
-            _ if settings.required => Mode::Required,
+            _ if configured.requires_tls => Mode::Required,
             // TLS may have been enabled meanwhile, and plaintext would disclose the token.
             Mode::Off => Mode::Unknown,
             mode => mode,
         };
-        let tls = PeerTls::new(&configured.credential, mode)?;
+        let tls = PeerTls::new(&configured.token.credential, mode)?;
         if let Some(tokens) = &saved.tokens {
             tls.set_credentials(&tokens.current, tokens.other.as_deref())?;
         }
+        let root = RootUser::new(&configured.root.user, &configured.root.password);
+        saved.root.iter().for_each(|held| accept(&root, held));
         Ok(Self(Arc::new(Shared {
             tls,
-            _reloader: settings.certificate.clone().map(start_reloader),
-            settings,
+            root,
             configured,
             saved: Mutex::new(saved),
+            changing: Mutex::default(),
             folder: folder.map(Path::to_owned),
-            token_file,
             cut_off: AtomicBool::new(false),
         })))
     }
@@ -132,24 +159,59 @@ impl Transport {
         &self.0.tls
     }
 
-    /// The certificate for clients, if one is configured.
-    pub fn certificate(&self) -> Option<ServerTls> {
-        self.0.settings.certificate.clone()
+    /// The root user, for authenticating requests.
+    pub fn root(&self) -> &RootUser {
+        &self.0.root
     }
 
-    /// The absolute path of that certificate.
-    pub fn certificate_file(&self) -> Option<PathBuf> {
-        self.certificate().map(|tls| tls.certificate_file().into())
+    /// The current root credentials.
+    pub fn root_credentials(&self) -> RootCredentials {
+        let saved = self.0.saved.lock();
+        let held = saved.root.as_ref().map(|it| &it.current.credentials);
+        held.unwrap_or(&self.0.configured.root).clone()
+    }
+
+    /// The root password with this id, if the process holds it.
+    pub fn password(&self, id: &str) -> Option<NamedPassword> {
+        self.0.saved.lock().root.as_ref()?.find(id).cloned()
+    }
+
+    /// Saves a root password, which takes effect once the policy names it. Blocks on the file
+    /// system.
+    ///
+    /// # Errors
+    /// When the state folder cannot be written.
+    pub fn offer(&self, password: NamedPassword) -> Result<()> {
+        self.change(|before| {
+            let mut after = before.clone();
+            let unnamed = || Passwords::new(String::new(), &self.0.configured.root);
+            after.root.get_or_insert_with(unnamed).offered = Some(password);
+            Ok(after)
+        })
+    }
+
+    /// Makes this process propose the first policy of the cluster that it has bootstrapped. Blocks
+    /// on the file system.
+    ///
+    /// # Errors
+    /// When the state folder cannot be written.
+    pub fn found(&self, mode: Mode) -> Result<()> {
+        let configured = &self.0.configured;
+        self.change(|before| {
+            let mut after = before.clone();
+            after.propose(mode, (!configured.is_embedded).then_some(&configured.root));
+            Ok(after)
+        })
     }
 
     /// Whether the configuration forbids plaintext on every port.
     pub fn requires_tls(&self) -> bool {
-        self.0.settings.required
+        self.0.configured.requires_tls
     }
 
     /// The current token.
     pub fn token(&self) -> Token {
-        self.0.saved.lock().token(&self.0.configured)
+        self.0.saved.lock().token(&self.0.configured.token)
     }
 
     /// The current credentials for the internal admin routes of other processes.
@@ -163,7 +225,7 @@ impl Transport {
     /// Whether a request with this token may use the internal admin routes. `from_peer` says
     /// whether it arrived over mutual TLS.
     pub fn admits(&self, token: &str, from_peer: bool) -> bool {
-        let credential = token.strip_prefix(&format!("{}.", self.0.configured.cluster));
+        let credential = token.strip_prefix(&format!("{}.", self.0.configured.token.cluster));
         credential.is_some_and(|credential| {
             let header = format!("Bearer {credential}");
             self.0.tls.admit(header.as_bytes(), from_peer).is_ok()
@@ -226,67 +288,58 @@ impl Transport {
     }
 
     /// Saves what `policy` demands of this process, then puts it into effect. Blocks on the file
-    /// system. Only the follower calls this, so calls do not overlap.
+    /// system.
     pub fn apply(&self, policy: &Policy, keyring: &Keyring) -> Result<()> {
-        let before = self.0.saved.lock().clone();
-        let after = before.following(policy, &self.0.configured, keyring)?;
-        if after != before {
-            if let Some(folder) = &self.0.folder {
-                after.write(folder)?;
+        self.change(|before| {
+            let after = before.following(policy, &self.0.configured.token, keyring)?;
+            if let Some(phase) = policy.phase.filter(|_| after != *before) {
+                tracing::info!(%phase, "applying a change of the cluster's secrets or TLS mode");
             }
-            if let Some(tokens) = after
-                .tokens
-                .as_ref()
-                .filter(|_| after.tokens != before.tokens)
-            {
-                if let Some(file) = &self.0.token_file {
-                    after.token(&self.0.configured).write(file)?;
-                }
-                let other = tokens.other.as_deref();
-                self.0.tls.set_credentials(&tokens.current, other)?;
-            }
-            if let Some(phase) = policy.phase {
-                tracing::info!(%phase, "changing the connections between processes");
-            }
+            Ok(after)
+        })?;
+        let saved = self.saved();
+        if !self.requires_tls() && saved.step.is_some() {
+            self.0.tls.set_mode(saved.mode);
         }
-        if !self.requires_tls() {
-            self.0.tls.set_mode(after.mode);
+        Ok(())
+    }
+
+    /// Saves the state that `decide` derives from the present one, and then uses its secrets.
+    fn change(&self, decide: impl FnOnce(&Saved) -> Result<Saved>) -> Result<()> {
+        let (_changing, configured) = (self.0.changing.lock(), &self.0.configured);
+        let before = self.saved();
+        let after = decide(&before)?;
+        if after == before {
+            return Ok(());
         }
+        if let Some(folder) = &self.0.folder {
+            // For the commands on this host. It comes first, so that a failure is repeated.
+            let root = after.root.as_ref().map(|root| &root.current.credentials);
+            if let Some(root) = root.filter(|root| **root != self.root_credentials()) {
+                root.write(&folder.join(CREDENTIALS_FILE))?;
+            }
+            after.write(folder)?;
+        }
+        if let Some(tokens) = (after.tokens.as_ref()).filter(|_| after.tokens != before.tokens) {
+            if let Some(file) = &configured.token_file {
+                after.token(&configured.token).write(file)?;
+            }
+            let other = tokens.other.as_deref();
+            self.0.tls.set_credentials(&tokens.current, other)?;
+        }
+        after
+            .root
+            .iter()
+            .for_each(|held| accept(&self.0.root, held));
         *self.0.saved.lock() = after;
         Ok(())
     }
 }
 
-/// The link to the certificate of an embedded cluster; it exists only if `up` serves https.
-pub fn certificate_link(layout: &Layout) -> PathBuf {
-    layout.root().join("certificate.link")
-}
-
-fn start_reloader(tls: ServerTls) -> Supervisor {
-    let supervisor = Supervisor::new(Env::real().clock, CancellationToken::new());
-    supervisor.spawn("certificate", move || reload(tls.clone()));
-    supervisor
-}
-
-/// Polls, which also notices a replaced link or mount. Logs each distinct failure once.
-async fn reload(tls: ServerTls) {
-    let mut logged = None;
-    loop {
-        tokio::time::sleep(RELOAD_INTERVAL).await;
-        let tls = tls.clone();
-        let Ok(result) = env::spawn_blocking(move || tls.reload()).await else {
-            continue;
-        };
-        match &result {
-            Ok(true) => tracing::info!("reloaded the TLS certificate"),
-            Err(error) if logged.as_ref() != Some(error) => {
-                let error = name_setting(error);
-                tracing::error!(%error, "keeping the previous TLS certificate");
-            }
-            _ => {}
-        }
-        logged = result.err();
-    }
+fn accept(root: &RootUser, held: &Passwords) {
+    let current = &held.current.credentials;
+    let next = held.next.as_ref().map(|it| &*it.credentials.password);
+    root.set(&current.user, &current.password, next);
 }
 
 /// A peer table whose credentials and mode follow `tls`.

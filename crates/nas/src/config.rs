@@ -17,6 +17,7 @@ use crate::filesystem::unless_gone;
 
 const DESCRIPTION: &str = "volume.json";
 const ADDRESSES: &str = "addresses.json";
+const AUTHORITIES: &str = "ca.crt";
 
 /// An attribute of the volume's own folder: the id of the backing folder. It shows whether a copy
 /// was made, and whether that has kept the marks.
@@ -48,8 +49,12 @@ pub struct Config {
     /// The addresses that it uses beside those two.
     #[serde(default)]
     pub discovery: Discovery,
-    /// The certificates that both clients trust.
+    /// A file with certificates that both clients trust, besides `authorities`.
     pub ca_cert: Option<PathBuf>,
+    /// The cluster's certificate authorities, in PEM form. They have a file of their own, which a
+    /// mounted volume keeps current.
+    #[serde(skip)]
+    pub authorities: String,
     /// The name of the volume's user.
     pub user: String,
     /// That user's access key.
@@ -173,7 +178,11 @@ impl Folder {
                 "the folder was copied without its extended attributes, so its stubs would read \
                  as zeros. Copy it again with `cp -a` as root, or use `enfilade nas restore`"
             );
-            Ok(Some(serde_json::from_value(stored.config)?))
+            let authorities = fs::read_to_string(path.with_file_name(AUTHORITIES));
+            Ok(Some(Config {
+                authorities: unless_gone(authorities)?.unwrap_or_default(),
+                ..serde_json::from_value(stored.config)?
+            }))
         };
         read().with_context(|| format!("cannot read {}", path.display()))
     }
@@ -250,12 +259,18 @@ impl Folder {
     }
 
     pub(crate) fn save_addresses(&self, addresses: &Addresses) -> Result<()> {
-        let path = self.path.join(STATE).join(ADDRESSES);
+        if !addresses.authorities.is_empty() {
+            self.replace(AUTHORITIES, addresses.authorities.as_bytes())?;
+        }
+        Ok(self.replace(ADDRESSES, &serde_json::to_vec(addresses)?)?)
+    }
+
+    fn replace(&self, name: &str, bytes: &[u8]) -> io::Result<()> {
+        let path = self.path.join(STATE).join(name);
         let new = path.with_extension("new");
-        let bytes = serde_json::to_vec(addresses)?;
         fs::write(&new, bytes)?;
         File::open(&new)?.sync_all()?;
-        Ok(fs::rename(new, path)?)
+        fs::rename(new, path)
     }
 
     /// Stores the description. The first time, that makes the folder a volume.
@@ -293,6 +308,7 @@ impl Folder {
             file.write_all(&serde_json::to_vec_pretty(&Stored { format, config })?)?;
             file.sync_all()?;
             fs::rename(new, state.join(DESCRIPTION))?;
+            self.replace(AUTHORITIES, config.authorities.as_bytes())?;
             File::open(&state)?.sync_all()?;
             Backing::new(Linux::open(&self.path)?)?.mirror_root()
         };

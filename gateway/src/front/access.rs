@@ -38,6 +38,8 @@ pub struct AccessRecord {
     pub secure: bool,
     /// The access key that the request names. It is only a claim unless `caller` is set.
     pub access_key: Option<String>,
+    /// Whether a key that is only claimed is known to exist.
+    pub is_key_known: bool,
     /// The signer, if the signature was verified.
     pub caller: Option<Caller>,
     /// Whether the request passed the authorization of its head. The operation may still deny it.

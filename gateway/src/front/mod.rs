@@ -5,6 +5,7 @@ pub(crate) mod auth;
 pub(crate) mod form;
 #[cfg(any(test, feature = "test-util"))]
 pub mod fuzz;
+pub mod ingress;
 pub mod proxy;
 pub(crate) mod request;
 mod response;

@@ -9,25 +9,64 @@ use http::header::FORWARDED;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
+/// A network, or a single address.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+pub struct Network(IpNet);
+
+impl Network {
+    pub fn contains(self, address: IpAddr) -> bool {
+        self.0.contains(&address.to_canonical())
+    }
+}
+
+impl FromStr for Network {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let text = text.trim();
+        let single = |_| text.parse().map(|ip: IpAddr| ip.to_canonical().into());
+        let network = text.parse::<IpNet>().or_else(single).map(Self);
+        network.map_err(|_| format!("{text:?} is not an address or a network such as 10.0.0.0/28"))
+    }
+}
+
+impl TryFrom<String> for Network {
+    type Error = String;
+
+    fn try_from(text: String) -> Result<Self, String> {
+        text.parse()
+    }
+}
+
+impl From<Network> for String {
+    fn from(network: Network) -> Self {
+        network.to_string()
+    }
+}
+
+impl fmt::Display for Network {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
 /// A network of proxies, whose forwarding headers count.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
-pub struct TrustedProxy(IpNet);
+pub struct TrustedProxy(Network);
 
 impl FromStr for TrustedProxy {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let single = |_| text.parse().map(|ip: IpAddr| ip.to_canonical().into());
-        match text.parse::<IpNet>().or_else(single) {
-            Ok(network) if network.prefix_len() > 0 => Ok(Self(network)),
+        match text.parse::<Network>() {
+            Ok(network) if network.0.prefix_len() > 0 => Ok(Self(network)),
             Ok(_) => Err(format!(
                 "the trusted proxy {text} would let any client choose its address; name only the \
                  proxies"
             )),
-            Err(_) => Err(format!(
-                "the trusted proxy {text:?} is not an address or a network such as 10.0.0.0/28"
-            )),
+            Err(cause) => Err(format!("the trusted proxy {cause}")),
         }
     }
 }
@@ -61,7 +100,7 @@ pub fn forwarded(
     (peer, secure): (Option<IpAddr>, bool),
     headers: &HeaderMap,
 ) -> Option<(Option<IpAddr>, bool)> {
-    let is_proxy = |ip: IpAddr| proxies.iter().any(|it| it.0.contains(&ip.to_canonical()));
+    let is_proxy = |ip: IpAddr| proxies.iter().any(|it| it.0.contains(ip));
     peer.filter(|peer| is_proxy(*peer))?;
     let list = |name: &str| {
         let lines = headers.get_all(name).into_iter();

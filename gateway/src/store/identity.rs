@@ -20,8 +20,8 @@ use enfilade_meta::api::document::{DocumentKey, Documents, Scope};
 use enfilade_meta::api::snapshots::Snapshots;
 use enfilade_meta::typed_document;
 use parking_lot::RwLock;
-use sha2::{Digest, Sha256};
-use subtle::ConstantTimeEq;
+
+use crate::store::root_user::RootUser;
 
 /// The longest session token. Its header must fit in the 8 KiB that proxies allow for a line.
 const TOKEN_LEN_MAX: usize = 8000;
@@ -57,6 +57,23 @@ pub struct Credential {
     pub caller: Caller,
     /// The secret key.
     pub secret_key: Arc<str>,
+    /// Another that is valid, while the root password changes.
+    pub next_secret_key: Option<Arc<str>>,
+}
+
+impl Credential {
+    pub const fn new(caller: Caller, secret_key: Arc<str>) -> Self {
+        Self {
+            caller,
+            secret_key,
+            next_secret_key: None,
+        }
+    }
+
+    /// Whether any of its secret keys satisfies `is_right`.
+    pub fn has_secret(&self, is_right: impl Fn(&str) -> bool) -> bool {
+        is_right(&self.secret_key) || self.next_secret_key.as_deref().is_some_and(is_right)
+    }
 }
 
 impl fmt::Debug for Credential {
@@ -86,10 +103,7 @@ pub enum IdentityError {
 
 /// The root user, the users in the cluster's documents, and their sessions.
 pub struct Identities {
-    root_access_key: String,
-    root: Credential,
-    /// Identifies the root credentials, so that changing them ends their sessions.
-    root_source: SessionSource,
+    root: RootUser,
     keyring: Keyring,
     current: RwLock<Option<Parsed>>,
 }
@@ -166,28 +180,16 @@ struct Snapshot {
 
 struct OpenSession {
     access_key: String,
+    source: SessionSource,
     expires_s: i64,
     credential: Credential,
 }
 
 impl Identities {
     /// Identities with these root credentials, which work without a keyring.
-    pub fn new(
-        root_access_key: impl AsRef<str>,
-        root_secret_key: impl AsRef<str>,
-        keyring: Keyring,
-    ) -> Self {
-        let (access_key, secret_key) = (root_access_key.as_ref(), root_secret_key.as_ref());
-        let digest = Sha256::digest(format!("{}:{access_key}{secret_key}", access_key.len()));
+    pub fn new(root: RootUser, keyring: Keyring) -> Self {
         Self {
-            root_access_key: access_key.to_owned(),
-            root: Credential {
-                caller: Caller::root(),
-                secret_key: secret_key.into(),
-            },
-            root_source: SessionSource::Root {
-                fingerprint: hex::encode(&digest[..12]),
-            },
+            root,
             keyring,
             current: RwLock::default(),
         }
@@ -211,7 +213,7 @@ impl Identities {
     ) -> Result<Credential, IdentityError> {
         let credential = match session_token {
             Some(token) => self.resolve_session(documents, access_key, token, now_s)?,
-            None if self.is_root(access_key) => self.root.clone(),
+            None if self.root.has(access_key) => self.root.credential(),
             None => self.resolve_key(documents, access_key)?,
         };
         match (credential.caller.key_expires_s(), session_token) {
@@ -223,8 +225,8 @@ impl Identities {
 
     /// The source of sessions that are requested with a long-term access key.
     pub(crate) fn source(&self, directory: &Directory, access_key: &str) -> Option<SessionSource> {
-        match self.is_root(access_key) {
-            true => Some(self.root_source.clone()),
+        match self.root.has(access_key) {
+            true => Some(self.root.source()),
             false => directory.session_source(access_key),
         }
     }
@@ -267,9 +269,9 @@ impl Identities {
         }
     }
 
-    fn is_root(&self, access_key: &str) -> bool {
-        let root = self.root_access_key.as_bytes();
-        access_key.as_bytes().ct_eq(root).into()
+    /// Whether an access key exists, even if it is disabled or has expired.
+    pub(crate) fn knows(&self, documents: &Documents, access_key: &str) -> bool {
+        self.root.has(access_key) || self.directory(documents).user_of_key(access_key).is_some()
     }
 
     fn resolve_key(&self, documents: &Documents, id: &str) -> Result<Credential, IdentityError> {
@@ -285,10 +287,7 @@ impl Identities {
             .and_then(|sealed| self.keyring.open(&secret_context(id), &sealed))
             .and_then(|secret| String::from_utf8(secret).map_err(|_| CryptoError::Corrupt))
             .map_err(|error| IdentityError::Unavailable(error.to_string()))?;
-        let credential = Credential {
-            caller: caller.ok_or(IdentityError::UnknownKey)?,
-            secret_key: secret.into(),
-        };
+        let credential = Credential::new(caller.ok_or(IdentityError::UnknownKey)?, secret.into());
         let mut keys = snapshot.keys.write();
         Ok(keys.entry(id.to_owned()).or_insert(credential).clone())
     }
@@ -306,7 +305,7 @@ impl Identities {
             Some(session) => session,
             None => {
                 let session = self.open(documents, token)?;
-                let session = Arc::new(self.admit(&snapshot.directory, session, now_s)?);
+                let session = Arc::new(Self::admit(&snapshot.directory, session, now_s)?);
                 let mut sessions = snapshot.sessions.write();
                 if sessions.len() >= SESSIONS_MAX {
                     sessions.clear();
@@ -315,7 +314,10 @@ impl Identities {
                 session
             }
         };
-        if session.access_key != access_key {
+        // The root password changes without any document, and so without a new cache.
+        let is_of_root = matches!(session.source, SessionSource::Root { .. });
+        if session.access_key != access_key || (is_of_root && session.source != self.root.source())
+        {
             return Err(IdentityError::InvalidToken);
         }
         match now_s < session.expires_s {
@@ -326,15 +328,10 @@ impl Identities {
 
     /// Checks that everything from which a session was derived still exists.
     fn admit(
-        &self,
         directory: &Directory,
         session: Session,
         now_s: i64,
     ) -> Result<OpenSession, IdentityError> {
-        let is_of_root = matches!(session.source, SessionSource::Root { .. });
-        if is_of_root && session.source != self.root_source {
-            return Err(IdentityError::InvalidToken);
-        }
         let caller = directory.session_caller(&session, now_s);
         let caller = caller.map_err(|error| match error {
             SessionError::Expired => IdentityError::ExpiredToken,
@@ -342,11 +339,9 @@ impl Identities {
         })?;
         Ok(OpenSession {
             access_key: session.access_key,
+            source: session.source,
             expires_s: session.expires_s,
-            credential: Credential {
-                caller,
-                secret_key: session.secret_key.into(),
-            },
+            credential: Credential::new(caller, session.secret_key.into()),
         })
     }
 
@@ -399,7 +394,7 @@ mod tests {
         let (cache, env) = (DocumentCache::new(cluster.metadata.clone()), Env::real());
         let write = async |edit| cache.edit(&env, vec![edit], None).await.unwrap().unwrap();
         let key = |number: usize| DocumentKey::cluster(USER, &number.to_string());
-        let identities = Identities::new("root", "secret", Keyring::ephemeral());
+        let identities = Identities::new(RootUser::new("root", "secret"), Keyring::ephemeral());
         let body = serde_json::to_vec(&User::default()).unwrap();
         for number in 1..=30 {
             let documents = write(DocumentEdit::put(key(number), body.clone())).await;
@@ -424,7 +419,7 @@ mod tests {
             secret_key: "temporary-secret".to_owned(),
             issued_s: 0,
             expires_s: 100,
-            source: identities.root_source.clone(),
+            source: identities.root.source(),
             role: None,
             policy: None,
         };
@@ -434,7 +429,7 @@ mod tests {
     #[test]
     fn a_session_with_200_groups_fits() {
         let (identities, env) = (
-            Identities::new("a", "b", Keyring::ephemeral()),
+            Identities::new(RootUser::new("a", "b"), Keyring::ephemeral()),
             Env::seeded(1),
         );
         let documents = Documents::default();
@@ -453,7 +448,7 @@ mod tests {
 
     #[test]
     fn a_cached_session_is_still_bound_to_its_key_and_its_lifetime() {
-        let identities = Identities::new("root", "secret", Keyring::ephemeral());
+        let identities = Identities::new(RootUser::new("root", "secret"), Keyring::ephemeral());
         let (documents, token) = (Documents::default(), root_token(&identities));
         let resolve = |key, now_s| identities.resolve(&documents, key, Some(&token), now_s);
         assert_eq!(
@@ -477,9 +472,12 @@ mod tests {
     #[test]
     fn a_token_needs_the_same_root_credentials_and_keyring() {
         let keyring = Keyring::ephemeral();
-        let token = root_token(&Identities::new("root", "secret", keyring.clone()));
+        let token = root_token(&Identities::new(
+            RootUser::new("root", "secret"),
+            keyring.clone(),
+        ));
         let refusal = |secret, keyring, token: &str| {
-            let identities = Identities::new("root", secret, keyring);
+            let identities = Identities::new(RootUser::new("root", secret), keyring);
             identities
                 .resolve(&Documents::default(), "temporary", Some(token), 0)
                 .err()

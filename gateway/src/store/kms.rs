@@ -10,10 +10,13 @@ mod vault;
 
 use std::sync::Arc;
 
+use arc_swap::ArcSwapOption;
 use enfilade_crypto::{CryptoError, DataKey, Keyring};
 use enfilade_meta::api::document::{DocumentKey, Documents};
 use enfilade_meta::api::extension::{Encryption, KeySource};
 use enfilade_meta::env::Clock;
+use futures::FutureExt as _;
+use prometheus::IntGauge;
 
 use vault::Vault;
 pub use vault::VaultSettings;
@@ -52,12 +55,14 @@ impl From<CryptoError> for KmsError {
     }
 }
 
-/// The key management service of a gateway.
+/// The key management service of a gateway. Clones share their Vault.
 #[derive(Debug, Clone)]
 pub struct Kms {
     keyring: Keyring,
-    vault: Option<Arc<Vault>>,
-    new_token: Arc<tokio::sync::Notify>,
+    vault: Arc<ArcSwapOption<Vault>>,
+    /// Signals a new token or another Vault.
+    changed: Arc<tokio::sync::Notify>,
+    failing: IntGauge,
 }
 
 impl Kms {
@@ -65,18 +70,45 @@ impl Kms {
     pub fn embedded(keyring: Keyring) -> Self {
         Self {
             keyring,
-            vault: None,
-            new_token: Arc::default(),
+            vault: Arc::default(),
+            changed: Arc::default(),
+            failing: metrics::failing(),
         }
     }
 
     /// Returns a service that looks up in Vault every key that the cluster does not declare.
     pub fn vault(keyring: Keyring, settings: VaultSettings) -> Self {
-        Self {
-            keyring,
-            vault: Some(Arc::new(Vault::new(settings))),
-            new_token: Arc::default(),
-        }
+        let kms = Self::embedded(keyring);
+        kms.set_vault(Some(settings));
+        kms
+    }
+
+    /// Uses another Vault, or none, for later requests.
+    pub fn set_vault(&self, settings: Option<VaultSettings>) {
+        let open = |settings| Arc::new(Vault::new(settings, self.failing.clone()));
+        self.vault.store(settings.map(open));
+        self.failing.set(0);
+        self.changed.notify_one();
+    }
+
+    /// Checks that Vault responds, and that the token may use the default key, if there is one.
+    ///
+    /// # Errors
+    /// The cause of the failure.
+    pub async fn check_vault(&self) -> Result<(), String> {
+        let Some(vault) = self.vault.load_full() else {
+            return Ok(());
+        };
+        vault.renew().await;
+        vault.fault().map_or(Ok(()), Err)?;
+        let Some(name) = vault.default_key() else {
+            return Ok(());
+        };
+        let round_trip = async {
+            let wrapped = vault.wrap(name, &[], &DataKey::generate()).await?;
+            vault.unwrap_key(&[], &wrapped).await.map(drop)
+        };
+        round_trip.await.map_err(|error| error.to_string())
     }
 
     /// Returns the cluster keyring.
@@ -86,31 +118,36 @@ impl Kms {
 
     /// Replaces the token for later requests to Vault.
     pub fn set_vault_token(&self, token: String) {
-        if self.vault.as_ref().is_some_and(|it| it.set_token(&token)) {
-            self.new_token.notify_one();
+        if (self.vault.load().as_ref()).is_some_and(|it| it.set_token(&token)) {
+            self.changed.notify_one();
         }
     }
 
-    /// Keeps the Vault token from expiring. It never returns if Vault is configured.
+    /// Keeps the Vault token from expiring. It never returns.
     pub async fn renew_vault_token(&self, clock: &dyn Clock) {
-        while let Some(vault) = &self.vault {
+        loop {
+            // A signal from before this round is answered by it.
+            self.changed.notified().now_or_never();
+            let Some(vault) = self.vault.load_full() else {
+                self.changed.notified().await;
+                continue;
+            };
             let pause = vault.renew().await;
             tokio::select! {
                 () = clock.sleep(pause) => {}
-                () = self.new_token.notified() => {}
+                () = self.changed.notified() => {}
             }
         }
     }
 
     /// The cause for which Vault is failing.
     pub fn vault_fault(&self) -> Option<String> {
-        self.vault.as_ref()?.fault()
+        self.vault.load().as_ref()?.fault()
     }
 
-    /// Registers the metric of Vault, if that is configured.
+    /// Registers the metric of Vault.
     pub fn register(&self, registry: &prometheus::Registry) -> prometheus::Result<()> {
-        let mut vault = self.vault.iter();
-        vault.try_for_each(|vault| registry.register(Box::new(vault.failing.clone())))
+        registry.register(Box::new(self.failing.clone()))
     }
 
     /// Wraps `key` with the master key that `source` names.
@@ -121,7 +158,8 @@ impl Kms {
         key: &DataKey,
     ) -> Result<Vec<u8>, KmsError> {
         let context = context_of(source)?;
-        let Some((vault, name)) = self.transit_key(documents, source)? else {
+        let vault = self.vault.load_full();
+        let Some((vault, name)) = Self::transit_key(vault.as_deref(), documents, source)? else {
             return Ok([
                 &[BY_KEYRING][..],
                 &self.keyring.seal(&context, key.expose())?,
@@ -134,14 +172,14 @@ impl Kms {
     /// Returns the data key of an object that is encrypted with SSE-S3 or SSE-KMS.
     pub async fn unwrap_key(&self, encryption: &Encryption) -> Result<DataKey, KmsError> {
         let context = context_of(&encryption.source)?;
-        match (encryption.wrapped_key.split_first(), &self.vault) {
+        match (encryption.wrapped_key.split_first(), self.vault.load_full()) {
             (Some((&BY_KEYRING, sealed)), _) => {
                 Ok(DataKey::from_opened(self.keyring.open(&context, sealed)?)?)
             }
             (Some((&BY_VAULT, wrapped)), Some(vault)) => vault.unwrap_key(&context, wrapped).await,
             (Some((&BY_VAULT, _)), None) => Err(KmsError::Unavailable(
                 "the object's key is in Vault, but this gateway has no Vault address; set \
-                 --vault-address or `address` in [kms]"
+                 it with `enfilade security vault`"
                     .into(),
             )),
             _ => Err(KmsError::Corrupt),
@@ -150,11 +188,10 @@ impl Kms {
 
     /// Returns the transit key for `source`, or `None` if the keyring serves it.
     fn transit_key<'a>(
-        &'a self,
+        vault: Option<&'a Vault>,
         documents: &Documents,
         source: &'a KeySource,
     ) -> Result<Option<(&'a Vault, &'a str)>, KmsError> {
-        let vault = self.vault.as_deref();
         let id = match source {
             KeySource::Kms { key_id, .. } => key_id,
             KeySource::Cluster | KeySource::Customer => DEFAULT_KEY,

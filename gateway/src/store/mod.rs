@@ -18,6 +18,7 @@ pub(crate) mod qos;
 pub mod quota;
 pub mod remotes;
 pub(crate) mod replication;
+pub mod root_user;
 pub(crate) mod rules;
 pub mod subject;
 pub(crate) mod targets;

@@ -78,7 +78,12 @@ async fn header_names_are_spelled_as_in_s3() {
 async fn a_completed_upload_has_the_url_that_its_client_would_use() {
     for (proxy, scheme) in [("127.0.0.1", "https"), ("127.0.0.2", "http")] {
         let proxies = vec![proxy.parse().unwrap()];
-        let cluster = Cluster::with(|settings| settings.s3.trusted_proxies = proxies).await;
+        let rules = enfilade_gateway::ingress::Rules {
+            is_open: true,
+            trusted_proxies: proxies,
+            ..Default::default()
+        };
+        let cluster = Cluster::with(|settings| settings.s3.ingress.set_rules(rules)).await;
         let client = cluster.bucket("bucket").await;
         let path = "/bucket/day 1/#2?";
         let created = client.send(call("POST", path).query("uploads", "")).await;

@@ -23,7 +23,10 @@ async fn page(
     client: &Client,
     request: &SearchRequest,
 ) -> Result<SearchResults, SearchError> {
-    let identities = Identities::new(ACCESS_KEY, SECRET_KEY, cluster.keyring.clone());
+    let identities = Identities::new(
+        enfilade_gateway::root_user::RootUser::new(ACCESS_KEY, SECRET_KEY),
+        cluster.keyring.clone(),
+    );
     let documents = cluster.gateway.view().documents();
     let credential = identities.resolve(&documents, &client.signer.access_key, None, 0);
     let requester = Requester {

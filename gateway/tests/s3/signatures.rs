@@ -135,7 +135,11 @@ async fn what_is_not_offered_is_not_implemented_and_changes_nothing() {
 
 #[tokio::test(start_paused = true)]
 async fn buckets_are_hosts_under_a_domain_and_paths_elsewhere() {
-    let cluster = Cluster::with(|settings| settings.s3.domains.push("s3.test".to_owned())).await;
+    let rules = enfilade_gateway::ingress::Rules {
+        domain: Some("s3.test".to_owned()),
+        ..Default::default()
+    };
+    let cluster = Cluster::with(|settings| settings.s3.ingress.set_rules(rules)).await;
     let client = cluster.bucket("bucket").await;
     let mut put = call("PUT", "/key").body("hosted");
     put.host = Some(format!("bucket.s3.test:{}", client.address.port()));

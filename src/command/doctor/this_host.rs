@@ -16,6 +16,8 @@ use enfilade_host::{lock, os};
 use enfilade_recovery::catalog;
 use futures::future::join_all;
 
+use crate::role::process::known_replicas;
+
 /// The default ports of `cluster create` and `join`.
 const DEFAULT_PORTS: [(&str, u16); 4] = [
     ("metadata", 7001),
@@ -99,13 +101,18 @@ fn configured_listeners(config: &NodeConfig) -> Vec<(&'static str, SocketAddr)> 
 
 /// Probes the metadata replicas of other enclosures, through which the node finds its cluster.
 async fn replicas(findings: &mut Findings, name: &str, config: &NodeConfig) {
-    let others = config.metadata.iter();
-    let others: Vec<_> = others
-        .filter(|one| Some(one.enclosure) != config.enclosure)
-        .collect();
-    let results = join_all(others.iter().map(|one| ports::exchange(&one.address))).await;
-    for (replica, result) in others.iter().zip(results) {
-        let (id, address) = (replica.enclosure, &replica.address);
+    // The configured replicas may have been retired since the node last ran.
+    let configured = || {
+        config
+            .metadata
+            .iter()
+            .map(|one| (one.enclosure, one.address.clone()))
+            .collect()
+    };
+    let mut others = known_replicas::read(&config.folder).unwrap_or_else(configured);
+    others.retain(|id, _| Some(*id) != config.enclosure);
+    let results = join_all(others.values().map(|address| ports::exchange(address))).await;
+    for ((id, address), result) in others.iter().zip(results) {
         if let Err(error) = result {
             let problem = format!(
                 "cannot connect to the metadata port of enclosure {id} at {address}: {error}"

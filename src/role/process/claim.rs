@@ -83,6 +83,15 @@ pub(crate) fn refusal(holder: &Enclosure) -> anyhow::Error {
     )
 }
 
+/// The error of a node whose enclosure the cluster no longer has.
+pub(crate) fn removal(id: EnclosureId) -> anyhow::Error {
+    anyhow!(
+        "enclosure {id} was removed from the cluster, so this node stops. Keep it from starting \
+         again with `systemctl disable --now enfilade`, and erase its state folder, which holds \
+         the cluster's keys"
+    )
+}
+
 /// Fails if a node sends heartbeats for the enclosure. The caller has not started its own node.
 ///
 /// # Errors

@@ -24,7 +24,7 @@ const FILE: &str = "replicas.json";
 const DRIVES_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Metadata addresses by enclosure.
-pub(super) type Replicas = BTreeMap<EnclosureId, String>;
+pub(crate) type Replicas = BTreeMap<EnclosureId, String>;
 
 /// The remembered replicas; none if every copy is missing or damaged.
 pub(super) async fn recall(config: &NodeConfig, cluster: ClusterId) -> Replicas {
@@ -59,9 +59,9 @@ impl Recorder {
         &mut self,
         config: &NodeConfig,
         view: &RootView,
-        own: EnclosureId,
+        own: Option<EnclosureId>,
     ) -> Result<()> {
-        let others = view.replicas.root.iter().filter(|id| **id != own);
+        let others = view.replicas.root.iter().filter(|id| Some(**id) != own);
         let others = others.filter_map(|id| view.topology.enclosures.get(id));
         let replicas: Replicas = others.map(|e| (e.id, e.meta_address.clone())).collect();
         if replicas != self.copied && self.copying.as_ref().is_none_or(JoinHandle::is_finished) {
@@ -87,7 +87,8 @@ fn stores(config: &NodeConfig, cluster: ClusterId) -> impl Iterator<Item = PathB
         .map(|drive| drive.join(BACKUPS))
 }
 
-fn read(folder: &Path) -> Option<Replicas> {
+/// The replicas that a folder remembers.
+pub(crate) fn read(folder: &Path) -> Option<Replicas> {
     serde_json::from_slice(&std::fs::read(folder.join(FILE)).ok()?).ok()
 }
 

@@ -44,8 +44,8 @@ impl Draft {
 }
 
 /// Logs the request when dropped, so that a client cannot avoid its line by disconnecting.
-struct Pending<'a> {
-    log: &'a AuditLog,
+struct Pending {
+    log: Arc<AuditLog>,
     draft: Draft,
     env: Env,
     began: Duration,
@@ -53,7 +53,7 @@ struct Pending<'a> {
     is_due: bool,
 }
 
-impl Drop for Pending<'_> {
+impl Drop for Pending {
     fn drop(&mut self) {
         if let Some(mut record) = self.draft.0.lock().take().filter(|_| self.is_due) {
             record.access.duration = self.env.clock.now().saturating_sub(self.began);
@@ -69,7 +69,7 @@ pub(super) async fn record(
     mut request: Request,
     next: Next,
 ) -> Response {
-    let Some(log) = admin.audit.get() else {
+    let Some(log) = admin.security.audit.log() else {
         return next.run(request).await;
     };
     let env = Env::real();
@@ -146,7 +146,10 @@ fn bounded(text: &str, max: usize) -> String {
 /// Notes an access key that exists, or [`UNKNOWN_KEY`].
 pub(super) fn claim(parts: &Parts, access_key: &str) {
     if let Some(draft) = parts.extensions.get::<Draft>() {
-        draft.edit(|record| record.access_key = Some(bounded(access_key, TEXT_LEN_MAX)));
+        draft.edit(|record| {
+            record.access_key = Some(bounded(access_key, TEXT_LEN_MAX));
+            record.is_key_known = true;
+        });
     }
 }
 

@@ -10,7 +10,8 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use base64::Engine as _;
 use enfilade_gateway::identity::{Credential, IdentityError};
-use enfilade_host::settings::access::AdminAccess;
+use enfilade_gateway::ingress::{Exposure, is_loopback};
+use enfilade_host::settings::access::MetricsAccess;
 use enfilade_host::transport::PEER_USER;
 use enfilade_iam::{Caller, Decision};
 use enfilade_meta::env::Env;
@@ -38,7 +39,14 @@ pub(super) const RESOURCE_PREFIX: &str = "arn:enfilade:admin:::";
 const IMPORTED: [&str; 4] = ["keys", "policies", "user-groups", "users"];
 
 /// The other resources whose `admin:Write` yields credentials or permissions.
-const EMPOWERING: [&str; 5] = ["export", "keyring", "oidc-providers", "roles", "token"];
+const EMPOWERING: [&str; 6] = [
+    "export",
+    "keyring",
+    "oidc-providers",
+    "roles",
+    "security",
+    "token",
+];
 
 /// The time allowed for reading the current identities.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
@@ -55,8 +63,8 @@ enum Route {
 }
 
 impl Route {
-    /// Returns `None` if the path needs no credentials.
-    fn protected(path: &str, access: AdminAccess) -> Option<Self> {
+    /// Returns `None` for a path whose handler decides on its own.
+    fn of(path: &str) -> Option<Self> {
         if let Some(route) = path
             .strip_prefix(PREFIX)
             .and_then(|route| route.strip_prefix('/'))
@@ -64,8 +72,8 @@ impl Route {
             return Some(Self::Api(route.to_owned()));
         }
         match path.split('/').nth(1)? {
-            "metrics" | "prometheus" if !access.open_metrics => Some(Self::Probe("metrics")),
-            "health" if !access.open_health => Some(Self::Probe("health")),
+            "metrics" | "prometheus" => Some(Self::Probe("metrics")),
+            "health" => Some(Self::Probe("health")),
             _ => None,
         }
     }
@@ -99,14 +107,57 @@ impl From<AdminError> for Refusal {
     }
 }
 
-/// Rejects requests without valid credentials, then those that the caller's policies do not allow,
-/// then those that are neither GET nor POST. The checks apply to unknown paths too.
+/// Applies the rule for plaintext. Requests between processes follow the mode of mutual TLS.
+fn check_encryption(admin: &Admin, route: Option<&Route>, parts: &Parts) -> Result<(), AdminError> {
+    let client = Client::of(parts);
+    let is_from_peer = |route| {
+        let login = header(parts, AUTHORIZATION.as_str()).and_then(basic_credentials);
+        login.is_some_and(|(user, password)| is_peer(admin, route, parts, &user, &password))
+    };
+    let is_health = matches!(route, Some(Route::Probe("health")));
+    if client.secure || is_health || route.is_some_and(is_from_peer) {
+        return Ok(());
+    }
+    let (request, now_ms) = ((client.peer, Exposure::Admin), || admin.clock.wall_ms());
+    let admitted = admin
+        .security
+        .ingress
+        .admit(request, &parts.headers, now_ms);
+    admitted.map_err(AdminError::bad_request)
+}
+
+fn needs_credentials(admin: &Admin, route: &Route, parts: &Parts) -> bool {
+    let peer = Client::of(parts).peer;
+    match (route, admin.access.metrics) {
+        (Route::Api(_), _) => true,
+        (Route::Probe("health"), _) => !admin.access.open_health,
+        (Route::Probe(_), MetricsAccess::Nobody) => true,
+        (Route::Probe(_), MetricsAccess::Anyone) => false,
+        // A scraper with credentials does not depend on the cluster staying open.
+        _ if parts.headers.contains_key(AUTHORIZATION) => !is_loopback(peer),
+        _ => {
+            let (ingress, now_ms) = (&admin.security.ingress, || admin.clock.wall_ms());
+            (ingress.admit((peer, Exposure::Metrics), &parts.headers, now_ms)).is_err()
+        }
+    }
+}
+
+/// Rejects requests in plaintext, then those without valid credentials, then those that the
+/// caller's policies do not allow, then those that are neither GET nor POST. The checks apply to
+/// unknown paths too.
 pub(super) async fn authenticate(
     State(admin): State<Arc<Admin>>,
     request: Request,
     next: Next,
 ) -> Response {
-    let Some(route) = Route::protected(request.uri().path(), admin.access) else {
+    let (parts, body) = request.into_parts();
+    let route = Route::of(parts.uri.path());
+    if let Err(error) = check_encryption(&admin, route.as_ref(), &parts) {
+        return error.into_response();
+    }
+    let route = route.filter(|route| needs_credentials(&admin, route, &parts));
+    let request = Request::from_parts(parts, body);
+    let Some(route) = route else {
         return next.run(request).await;
     };
     let from_console = request.headers().contains_key(CSRF_HEADER);
@@ -156,7 +207,7 @@ async fn admit(admin: &Admin, route: &Route, request: Request) -> Result<Request
             body: &bytes,
         };
         let token = header(&parts, SESSION_TOKEN);
-        let is_right = signature.covers(&credential.secret_key, token, &message);
+        let is_right = credential.has_secret(|secret| signature.covers(secret, token, &message));
         judge(admin, &parts, Some(&signature.access_key), is_right).await?;
         if !admin.replays.consume(&signature) {
             return Err(Refusal::Stale);
@@ -179,8 +230,8 @@ async fn admit(admin: &Admin, route: &Route, request: Request) -> Result<Request
             return Err(AdminError::new(StatusCode::FORBIDDEN, message).into());
         }
         let credential = credential(admin, route, &parts, &user).await?;
-        let is_right = credential.secret_key.as_bytes().ct_eq(password.as_bytes());
-        judge(admin, &parts, Some(&user), is_right.into()).await?;
+        let is_right = credential.has_secret(|it| it.as_bytes().ct_eq(password.as_bytes()).into());
+        judge(admin, &parts, Some(&user), is_right).await?;
         credential.caller
     } else {
         let message = "authentication required: sign the request, or use HTTP Basic if enabled";
@@ -271,12 +322,9 @@ pub(super) async fn look_up(
     token: Option<&str>,
     may_be_stale: bool,
 ) -> Result<Credential, AdminError> {
-    if access_key == admin.credentials.user && token.is_none() {
-        let secret_key = admin.credentials.password.as_str().into();
-        return Ok(Credential {
-            caller: Caller::root(),
-            secret_key,
-        });
+    let root = admin.transport.root();
+    if root.has(access_key) && token.is_none() {
+        return Ok(root.credential());
     }
     let Ok(cache) = admin.documents() else {
         return Err(unauthorized(

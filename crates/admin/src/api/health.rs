@@ -1,4 +1,4 @@
-//! Health probes and Prometheus metrics. They are open by default and accept any method.
+//! Health probes and Prometheus metrics. They accept any method.
 
 use std::sync::Arc;
 
@@ -46,7 +46,7 @@ async fn metrics(State(admin): State<Arc<Admin>>) -> Result<Response, AdminError
     let encoded = admin.health_metrics().and_then(|health| {
         families.extend(health);
         // Anyone can read open metrics, so they must not name users.
-        let name_users = !admin.access.open_metrics;
+        let name_users = admin.access.names_users();
         families.extend(admin.quota_metrics(name_users)?);
         if admin.s3.get().is_some() {
             families.extend(admin.activity.metrics(name_users)?);

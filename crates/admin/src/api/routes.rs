@@ -6,17 +6,13 @@ use std::sync::{Arc, OnceLock, Weak};
 use axum::Router;
 use axum::middleware::from_fn_with_state;
 use enfilade_crypto::Keyring;
-use enfilade_gateway::Gateway;
 use enfilade_gateway::identity::Identities;
-use enfilade_gateway::kms::Kms;
-use enfilade_gateway::proxy::TrustedProxy;
 use enfilade_gateway::remotes::Remotes;
 use enfilade_gateway::throttle::Throttle;
+use enfilade_gateway::{Gateway, GatewaySettings};
 use enfilade_host::activity::Activity;
-use enfilade_host::audit::AuditLog;
-use enfilade_host::credentials::RootCredentials;
+use enfilade_host::security::Security;
 use enfilade_host::settings::access::AdminAccess;
-use enfilade_host::settings::audit::AuditSettings;
 use enfilade_host::transport::Transport;
 use enfilade_meta::api::MetadataClient;
 use enfilade_meta::client::documents::DocumentCache;
@@ -53,10 +49,10 @@ pub(super) const VAULT: &str = "(vault)";
 /// The state of the admin API. The server starts first, and the process fills in each `OnceLock` as
 /// the service becomes available.
 pub struct Admin {
-    /// The root user's credentials.
-    pub credentials: RootCredentials,
-    /// The cluster's token and this process's certificates.
+    /// The cluster's token, the mode of mutual TLS, and the root user.
     pub transport: Transport,
+    /// The certificates, the rules for clients, the audit log and Vault.
+    pub security: Security,
     /// The cluster's master keys.
     pub keyring: Keyring,
     /// Stores and distributes the master keys.
@@ -83,12 +79,6 @@ pub struct Admin {
     pub remotes: OnceLock<Weak<Remotes>>,
     /// The id of this copy, if the cluster's folder was copied from another.
     pub copy: OnceLock<String>,
-    /// The proxies whose forwarding headers name the client. Set before any request is served.
-    pub proxies: OnceLock<Vec<TrustedProxy>>,
-    /// The key management service.
-    pub kms: OnceLock<Kms>,
-    /// The audit log, if it is on.
-    pub audit: OnceLock<Arc<AuditLog>>,
     /// Set when startup is complete.
     pub ready: OnceLock<()>,
     /// The drives that this process serves.
@@ -115,6 +105,10 @@ pub struct Admin {
     pub(super) sessions: Sessions,
     pub(super) nas_contacts: super::buckets::nas_servers::Contacts,
     pub(super) s3_proxy: Proxy,
+    /// Held while the cluster's settings are read and applied, so that older ones never follow.
+    pub(crate) following: tokio::sync::Mutex<()>,
+    /// Admits one change of the root password, since the process keeps only one offer.
+    pub(super) password_change: tokio::sync::Mutex<()>,
     /// Queues this process's edits of identities, which would otherwise only conflict and retry.
     pub(super) identity_edits: tokio::sync::Mutex<()>,
     /// Admits one import of identities, whose large body is read before it is authenticated.
@@ -133,15 +127,9 @@ pub trait Bootstrapper: Send + Sync + 'static {
 
 impl Admin {
     /// Creates the state with no services attached. Must be called within a tokio runtime.
-    pub fn new(
-        credentials: RootCredentials,
-        transport: Transport,
-        access: AdminAccess,
-        registry: Registry,
-    ) -> Arc<Self> {
-        let keyring = Keyring::default();
-        let RootCredentials { user, password } = &credentials;
-        let identities = Identities::new(user, password, keyring.clone());
+    pub fn new(transport: Transport, security: Security, registry: Registry) -> Arc<Self> {
+        let (keyring, access) = (security.kms.keyring().clone(), security.overrides.access);
+        let identities = Identities::new(transport.root().clone(), keyring.clone());
         Arc::new_cyclic(|admin| Self {
             local: Arc::default(),
             events: EventLog::default(),
@@ -152,7 +140,9 @@ impl Admin {
             census: Census::default(),
             nas_contacts: Default::default(),
             monitor: Monitor::start(admin.clone()),
-            credentials,
+            security,
+            following: tokio::sync::Mutex::default(),
+            password_change: tokio::sync::Mutex::default(),
             transport,
             keyring,
             custodian: OnceLock::new(),
@@ -180,35 +170,15 @@ impl Admin {
             s3: OnceLock::new(),
             gateway: OnceLock::new(),
             remotes: OnceLock::new(),
-            proxies: OnceLock::new(),
-            kms: OnceLock::new(),
-            audit: OnceLock::new(),
             ready: OnceLock::new(),
         })
     }
 
-    /// Names the trusted proxies, and calls [`Self::start_audit`].
-    ///
-    /// # Errors
-    /// As for that.
-    pub fn prepare(
-        &self,
-        audit: Option<&AuditSettings>,
-        proxies: &[TrustedProxy],
-    ) -> anyhow::Result<()> {
-        let _ = self.proxies.set(proxies.to_vec());
-        self.start_audit(audit)
-    }
-
-    /// Opens the audit log if it is configured. Call it before any request is served.
-    ///
-    /// # Errors
-    /// As for [`AuditLog::start`].
-    pub fn start_audit(&self, settings: Option<&AuditSettings>) -> anyhow::Result<()> {
-        if let Some(settings) = settings {
-            let _ = self.audit.set(AuditLog::start(settings, &self.registry)?);
-        }
-        Ok(())
+    /// The settings of a gateway in this process.
+    pub fn gateway_settings(&self) -> GatewaySettings {
+        let mut settings = GatewaySettings::new(self.transport.root().clone());
+        settings.s3.ingress = self.security.ingress.clone();
+        settings
     }
 
     /// The metadata client.
@@ -258,7 +228,7 @@ impl Admin {
     pub(crate) fn remote_faults(&self) -> BTreeMap<String, String> {
         let remotes = self.remotes.get().and_then(Weak::upgrade);
         let mut faults = remotes.map(|remotes| remotes.faults()).unwrap_or_default();
-        let vault = self.kms.get().and_then(Kms::vault_fault);
+        let vault = self.security.kms.vault_fault();
         faults.extend(vault.map(|fault| (VAULT.to_owned(), fault)));
         faults
     }

@@ -25,6 +25,7 @@ const SECTIONS: [Section; 7] = [
             cluster::jobs::routes,
             cluster::join::routes,
             cluster::keyring::routes,
+            cluster::security::routes,
             cluster::settings::routes,
             cluster::upgrade::routes,
             openapi::routes,

@@ -21,7 +21,8 @@ use base64::Engine as _;
 use bytes::Bytes;
 use enfilade_host::credentials::{RootCredentials, Token};
 use enfilade_host::run_file::ProcessState;
-use enfilade_host::settings::access::AdminAccess;
+use enfilade_host::security::{Overrides, Security};
+use enfilade_host::settings::access::{AdminAccess, MetricsAccess};
 use enfilade_host::transport::Transport;
 use enfilade_meta::env::Env;
 use enfilade_meta::testing::pace;
@@ -107,13 +108,17 @@ fn starting() -> Arc<Admin> {
 }
 
 fn starting_with(access: AdminAccess) -> Arc<Admin> {
-    let env = Env::real();
-    Admin::new(
-        RootCredentials::generate(&env),
-        Transport::ephemeral(Token::generate(&env)),
+    with_transport(Transport::ephemeral(Token::generate(&Env::real())), access)
+}
+
+fn with_transport(transport: Transport, access: AdminAccess) -> Arc<Admin> {
+    let (registry, cluster) = (Registry::new(), transport.token().cluster);
+    let overrides = Overrides {
         access,
-        Registry::new(),
-    )
+        ..Overrides::default()
+    };
+    let security = Security::open((None, false), cluster, overrides, &registry).unwrap();
+    Admin::new(transport, security, registry)
 }
 
 fn with_enclosures() -> Arc<Admin> {
@@ -139,9 +144,15 @@ async fn send(
 }
 
 async fn call(admin: &Arc<Admin>, request: http::request::Builder, body: &str) -> Received {
-    let request = request
+    let mut request = request
         .body(Full::new(Bytes::from(body.to_owned())))
         .unwrap();
+    request
+        .extensions_mut()
+        .get_or_insert(crate::server::Client {
+            peer: Some([127, 0, 0, 1].into()),
+            secure: false,
+        });
     let (method, uri) = (request.method().clone(), request.uri().clone());
     let service = TowerToHyperService::new(router(Arc::clone(admin)));
     let (parts, content) = service.call(request).await.unwrap().into_parts();
@@ -157,7 +168,13 @@ async fn call(admin: &Arc<Admin>, request: http::request::Builder, body: &str) -
 /// Sends a request such as `GET status` below `/admin/v1/`, with the root credentials.
 async fn as_root(admin: &Arc<Admin>, line: &str, body: &str) -> Received {
     let line = line.replacen(' ', " /admin/v1/", 1);
-    send(admin, Some(&admin.credentials), &line, body).await
+    send(
+        admin,
+        Some(&admin.transport.root_credentials()),
+        &line,
+        body,
+    )
+    .await
 }
 
 #[tokio::test(start_paused = true)]
@@ -304,7 +321,12 @@ async fn the_client_reaches_the_router_through_the_server() {
         .unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
     let server = AdminServer::start(listener, Arc::clone(&admin));
-    let client = AdminClient::new(&url, &admin.credentials).unwrap();
+    let client = AdminClient::new(
+        &url,
+        "",
+        crate::signature::Signer::new(&admin.transport.root_credentials()),
+    )
+    .unwrap();
     let token: model::TokenText = client.get("token").await.unwrap();
     assert_eq!(token.token, admin.transport.token().text());
     let error = client.get::<Value>("drives").await.unwrap_err();

@@ -75,7 +75,8 @@ impl Sessions {
         let arn = found.as_ref().map(|found| found.caller.arn());
         let source = Source::new(peer, arn.map(principal));
         let sent = secret_key.as_bytes();
-        let verified = found.filter(|found| found.secret_key.as_bytes().ct_eq(sent).into());
+        let verified =
+            found.filter(|found| found.has_secret(|it| it.as_bytes().ct_eq(sent).into()));
         let now = self.env.clock.now();
         self.throttle.admit(source, verified.is_none(), now)?;
         Ok(verified)
@@ -181,6 +182,7 @@ mod tests {
         let credential = Credential {
             caller: Caller::root(),
             secret_key: "secret".into(),
+            next_secret_key: None,
         };
         sessions.open("key".to_owned(), None, &credential, None).0
     }

@@ -214,7 +214,8 @@ fn faulty_drives(findings: &mut Findings, drives: &[Drive], observations: &[Obse
 fn data(findings: &mut Findings, status: &Status) {
     let is_reported = |code: &&Code| {
         let stops_clients = code.clients != ClientService::default();
-        code.severity == Failure && (stops_clients || code.end.is_some())
+        let is_security = codes::OF_SECURITY.iter().any(|it| it.name == code.name);
+        is_security || (code.severity == Failure && (stops_clients || code.end.is_some()))
     };
     for found in status.findings.iter().filter(|it| !it.is(codes::KEY_LOST)) {
         if Code::named(&found.code).filter(is_reported).is_some() {

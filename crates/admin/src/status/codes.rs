@@ -167,6 +167,22 @@ codes! {
     ONLY_COPIES_UNREACHABLE = Code::new("only_copies_unreachable", Failure,
         ["They cannot be read, unless another tier has a copy.", "tier list"])
         .reads(Service::Some).ends("serves its objects again");
+    CERTIFICATE_INVALID = Code::new("certificate_invalid", Failure,
+        ["Clients that get this certificate cannot connect.", "security show"])
+        .ends("serves valid certificates again");
+    CERTIFICATE_EXPIRING = Code::new("certificate_expiring", Warning,
+        ["Clients that get this certificate will fail then.", "security show"])
+        .ends("has no more expiring certificates");
+    OPEN_TO_PLAINTEXT = Code::new("open_to_plaintext", Warning,
+        ["Secrets, objects and bucket names can cross the network unprotected.", "security show"]);
+    PEERS_IN_PLAINTEXT = Code::new("peers_in_plaintext", Warning,
+        ["Whoever can read the network can join the cluster.", "cluster tls status"]);
+    ROOT_PASSWORDS_DIFFER = Code::new("root_passwords_differ", Warning,
+        ["Some processes refuse the requests of root.", "security root-password --help"]);
+    SETTING_OVERRIDDEN = Code::new("setting_overridden", Warning,
+        ["The processes treat the same request differently.", "security show"]);
+    SETTING_UNAPPLIED = Code::new("setting_unapplied", Warning,
+        ["A certificate or a setting is not in effect.", "security show"]);
     CLOCK_UNCONFIRMED = Code::new("clock_unconfirmed", Warning,
         ["Expiry and retention run late.", "cluster confirm-clock"]);
     VAULT_FAILING = Code::new("vault_failing", Warning,
@@ -232,6 +248,16 @@ codes! {
     QUOTA_FULL = Code::new("quota_full", Warning,
         ["Writes beyond a quota are refused.", "quota list"]);
 }
+
+/// The warnings of the status that `doctor` repeats, because they are about the configuration.
+pub(crate) const OF_SECURITY: [Code; 6] = [
+    CERTIFICATE_EXPIRING,
+    OPEN_TO_PLAINTEXT,
+    PEERS_IN_PLAINTEXT,
+    ROOT_PASSWORDS_DIFFER,
+    SETTING_OVERRIDDEN,
+    SETTING_UNAPPLIED,
+];
 
 // These need an examination of hosts or documents, which only `doctor` makes.
 codes! {

@@ -91,6 +91,7 @@ impl Scenario {
             "profile": format!("{k}+{m}"),
             "volume_target": 512 << 10,
             "open_volumes": 4,
+            "plaintext_peers": true,
             "replicas": founders.iter().map(founder).collect::<Vec<_>>(),
         });
         self.within(10, async || {

@@ -56,6 +56,7 @@ impl Process {
             "metadata": founders.iter().map(founder).collect::<Vec<_>>(),
             "token": token.text(),
             "credentials_file": credentials,
+            "plaintext_from": ["0.0.0.0/0"],
             "admin": {"listen": host.port(ADMIN_PORT)},
             "limits": {"memory": "1 GiB"},
         });

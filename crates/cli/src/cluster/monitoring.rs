@@ -9,6 +9,7 @@ use anyhow::{Context as _, Result, bail};
 use clap::Args;
 use enfilade_admin::client::AdminClient;
 use enfilade_admin::model::identity::{AddUser, Holder, IssuedKey};
+use enfilade_crypto::tls::server::CLUSTER_NAME;
 use enfilade_host::credentials::RootCredentials;
 use enfilade_host::files::{self, Secrecy};
 use enfilade_meta::env::Env;
@@ -60,16 +61,16 @@ pub struct MonitoringArgs {
 /// Runs `enfilade monitoring`.
 pub(crate) async fn run(args: &MonitoringArgs) -> Result<()> {
     let client = client(&args.admin)?;
+    let authorities = client.authorities().await?;
     let open = client.discover(None).await?;
     let folder = std::path::absolute(&args.folder).context("cannot resolve the folder")?;
     let (prometheus, grafana) = (folder.join("prometheus"), folder.join("grafana"));
     files::make_folder(&prometheus)?;
 
+    // What is open to this command may not be open to Prometheus, or not at other processes.
+    let open = open.filter(|targets| authorities.is_empty() || is_local(client.url(), targets));
     let mut access = json!({});
-    if let Some(file) = client.ca_file() {
-        access["tls_config"] = json!({"ca_file": text(&std::path::absolute(file)?)?});
-    }
-    let (targets, user) = match open {
+    let (mut targets, user) = match open {
         Some(targets) => (targets, None),
         None => {
             let (targets, key) = login(&client, &prometheus.join("login.json")).await?;
@@ -77,8 +78,23 @@ pub(crate) async fn run(args: &MonitoringArgs) -> Result<()> {
             (targets, Some(key.user))
         }
     };
+    let is_plain = client.url().starts_with("http:") && is_local(client.url(), &targets);
+    let (mut first, mut authority) = (Some(client.url()), None);
+    if !authorities.is_empty() && !is_plain {
+        let file = prometheus.join("ca.crt");
+        write(&file, &authorities, Secrecy::Public)?;
+        // This name gets the cluster's own certificate, whatever others a process has.
+        access["tls_config"] = json!({"ca_file": text(&file)?, "server_name": CLUSTER_NAME});
+        for group in &mut targets {
+            group["labels"]["__scheme__"] = json!("https");
+        }
+        // The command's own URL may be that of loopback, or of a proxy.
+        (first, authority) = (None, Some(file));
+    } else if let Some(file) = client.ca_file() {
+        access["tls_config"] = json!({"ca_file": text(&std::path::absolute(file)?)?});
+    }
     let config = prometheus.join("prometheus.yml");
-    let settings = scrape_config(&discovery_urls(client.url(), &targets), &access);
+    let settings = scrape_config(&discovery_urls(first, &targets), &access);
     write(&prometheus.join("alerts.yml"), ALERTS, Secrecy::Public)?;
     write(&config, &format!("{settings:#}\n"), Secrecy::Secret)?;
     provision(&grafana, &args.prometheus)?;
@@ -88,9 +104,16 @@ pub(crate) async fn run(args: &MonitoringArgs) -> Result<()> {
     let written = json!({"prometheus": config, "grafana": provisioning, "user": user});
     print(&args.admin, &written, || {
         let user = user.map(|name| format!("Prometheus logs in as the user {name}\n"));
+        let trust = |file: PathBuf| {
+            format!(
+                "Its certificate authority: {}\n",
+                printable(&file.to_string_lossy())
+            )
+        };
         format!(
-            "Prometheus configuration: {}\nGrafana provisioning: {}\n{}",
+            "Prometheus configuration: {}\n{}Grafana provisioning: {}\n{}",
             printable(config),
+            authority.map_or_default(trust),
             printable(provisioning),
             user.unwrap_or_default()
         )
@@ -130,23 +153,33 @@ async fn login(client: &AdminClient, file: &Path) -> Result<(Vec<Value>, IssuedK
     client.post::<Value>(&remove, &json!({})).await?;
     bail!(
         "Prometheus cannot log in at {}: the metrics need credentials, and HTTP Basic is refused. \
-         Turn on `basic_auth` or `open_metrics`",
+         Turn on `basic_auth`",
         client.url()
     )
 }
 
-/// The URL that the command has used, and those of further enclosures.
-fn discovery_urls(first: &str, targets: &[Value]) -> Vec<String> {
+/// Whether the cluster is on this host alone, and the command has reached it on loopback.
+fn is_local(url: &str, targets: &[Value]) -> bool {
+    let addresses = targets
+        .iter()
+        .filter_map(|group| group["targets"][0].as_str());
+    let mut all = addresses.chain(url.split_once("://").map(|(_, address)| address));
+    all.all(|address| !super::discloses_token(&format!("http://{address}")))
+}
+
+/// `first`, and the URLs of enclosures. Without `first`, it takes any process.
+fn discovery_urls(first: Option<&str>, targets: &[Value]) -> Vec<String> {
     let url = |group: &Value| {
         let labels = &group["labels"];
         let (scheme, address) = (
             labels["__scheme__"].as_str()?,
             group["targets"][0].as_str()?,
         );
-        (labels["role"] == "enclosure").then(|| format!("{scheme}://{address}"))
+        (first.is_none() || labels["role"] == "enclosure").then(|| format!("{scheme}://{address}"))
     };
-    let others = targets.iter().filter_map(url).filter(|url| url != first);
-    let urls = std::iter::once(first.to_owned()).chain(others);
+    let others = targets.iter().filter_map(url);
+    let others = others.filter(|url| Some(url.as_str()) != first);
+    let urls = first.map(str::to_owned).into_iter().chain(others);
     Vec::from_iter(urls.take(DISCOVERY_URLS))
 }
 
@@ -162,12 +195,17 @@ fn scrape_config(urls: &[String], access: &Value) -> Value {
     job["job_name"] = json!("enfilade");
     job["honor_labels"] = json!(true);
     job["http_sd_configs"] = urls.iter().map(source).collect();
-    // The operator's own files list NAS volumes.
-    job["file_sd_configs"] = json!([{"files": ["targets/*.yml"]}]);
+    // The operator's own files list NAS volumes. They speak plain HTTP, and get no password.
+    let volumes = json!({
+        "job_name": "enfilade-nas",
+        "honor_labels": true,
+        "file_sd_configs": [{"files": ["targets/*.yml"]}],
+        "relabel_configs": [{"target_label": "job", "replacement": "enfilade"}],
+    });
     json!({
         "global": {"scrape_interval": SCRAPE_INTERVAL, "evaluation_interval": SCRAPE_INTERVAL},
         "rule_files": ["alerts.yml"],
-        "scrape_configs": [job],
+        "scrape_configs": [job, volumes],
     })
 }
 

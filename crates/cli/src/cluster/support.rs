@@ -6,7 +6,7 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::PathBuf;
 use std::process::Command;
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 use clap::Args;
 use enfilade_admin::local::host_name;
 use enfilade_meta::env::Env;
@@ -82,11 +82,13 @@ pub(crate) async fn run(args: &SupportArgs) -> Result<()> {
             text.lines().filter(|line| !line.starts_with('#'))
         ))
     });
-    let (mut bundle, mut missing) = (Map::new(), Vec::new());
+    let (mut bundle, mut missing, mut cause) = (Map::new(), Vec::new(), None);
     for (name, result) in names.zip(fetched).chain([("metrics", metrics)]) {
         let section = result.unwrap_or_else(|error| {
             missing.push(name);
-            json!({"error": format!("{error:#}")})
+            let error = format!("{error:#}");
+            cause.get_or_insert_with(|| printable(&error));
+            json!({"error": error})
         });
         bundle.insert(name.to_owned(), section);
     }
@@ -108,14 +110,20 @@ pub(crate) async fn run(args: &SupportArgs) -> Result<()> {
         &args.admin,
         &json!({"file": name, "missing": missing}),
         || {
-            let missing = missing
-                .iter()
-                .map(|name| format!("warning: the section {name} has only an error\n"));
-            missing
-                .chain([format!("wrote {}\n", printable(&name))])
-                .collect()
+            let warning = cause.as_ref().map_or_default(|cause| {
+                format!(
+                    "warning: these sections have only an error: {}: {cause}\n",
+                    missing.join(", ")
+                )
+            });
+            format!("{warning}wrote {}\n", printable(&name))
         },
-    )
+    )?;
+    ensure!(
+        missing.len() <= SECTIONS.len(),
+        "the bundle has only this host's logs, because the cluster did not respond; check --admin"
+    );
+    Ok(())
 }
 
 /// The end of this host's journal; empty without systemd or the permission.

@@ -2,11 +2,16 @@
 
 use anyhow::Result;
 use clap::Subcommand;
-use enfilade_admin::model::Upgrade;
+use enfilade_admin::model::states::RoleKind;
+use enfilade_admin::model::{RoleLevel, Upgrade};
 use enfilade_meta::api::level::Level;
 
 use crate::AdminArgs;
 use crate::commands::{client, print, show};
+use crate::render::printable;
+
+const CLOSE: &str = "it serves https, and still plaintext and open metrics to any host: move the \
+                     clients that `enfilade status` lists, then run `enfilade security close`\n";
 
 /// Subcommands of `upgrade`.
 #[derive(Debug, Subcommand)]
@@ -26,7 +31,10 @@ pub(crate) async fn run(command: &UpgradeCommand) -> Result<()> {
             let now: Upgrade = client(args)?.post("upgrade/finish", &nothing).await?;
             print(args, &now, || {
                 let level = now.level;
-                format!("the cluster is at level {level}, the newest that its processes support\n")
+                let next = if now.open { CLOSE } else { "" };
+                format!(
+                    "the cluster is at level {level}, the newest that its processes support\n{next}"
+                )
             })
         }
     }
@@ -50,12 +58,25 @@ pub(crate) fn format_upgrade(upgrade: &Upgrade) -> String {
     for why in &upgrade.behind {
         text.push_str(&format!("- {why}\n"));
     }
-    let roles = upgrade.roles.iter().map(|role| {
+    // A process has a gateway id for each start and each use, so only those that lag are news.
+    let is_news = |role: &&RoleLevel| role.role != RoleKind::Gateway || role.newest < newest;
+    let roles = upgrade.roles.iter().filter(is_news).map(|role| {
         let (name, id) = (&role.role, &role.id);
         let (newest, age) = (role.newest, role.age_seconds);
         format!("{name:<8} {id:<32} up to level {newest}, last seen {age} s ago\n")
     });
     text.extend(roles);
+    for process in &upgrade.processes {
+        let version = process
+            .version
+            .as_deref()
+            .map_or("does not respond".to_owned(), |it| format!("runs {it}"));
+        text.push_str(&printable(&format!(
+            "process  {:<32} {version}",
+            process.address
+        )));
+        text.push('\n');
+    }
     text
 }
 
@@ -71,6 +92,8 @@ mod tests {
                 newest: 5,
                 behind,
                 roles: Vec::new(),
+                processes: Vec::new(),
+                open: false,
             };
             format_upgrade(&upgrade).contains("upgrade finish")
         };

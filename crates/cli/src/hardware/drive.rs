@@ -131,6 +131,10 @@ pub fn find<'a>(all: &'a [model::Drive], name: &str) -> Result<&'a model::Drive>
         Some(&drive.id) == id.as_ref()
             || parse::abbreviates(name, &drive.id)
             || serial.is_some_and(|it| it.eq_ignore_ascii_case(name))
+            || drive
+                .folder
+                .as_deref()
+                .is_some_and(|folder| is_folder(name, folder))
     };
     let mut found: Vec<_> = all.iter().filter(is_named).collect();
     // A device that was erased and added again has been two drives.
@@ -145,15 +149,25 @@ pub fn find<'a>(all: &'a [model::Drive], name: &str) -> Result<&'a model::Drive>
         [drive] => Ok(drive),
         [] => bail!("drive {name} is not part of the cluster; see `enfilade drive list`"),
         _ => bail!(
-            "{} drives have the serial number or short id {name}; name one by its UUID",
+            "{} drives have the serial number, folder or short id {name}; name one by its UUID",
             found.len()
         ),
     }
 }
 
-/// The UUIDs of drives that are named by UUID or by serial number.
+/// Whether `name` is a drive's folder, or the UUID of its file system that `--format` names it by.
+fn is_folder(name: &str, folder: &str) -> bool {
+    let last = folder.rsplit('/').next().unwrap_or_default();
+    let is_uuid = last.len() == 36 && last.matches('-').count() == 4;
+    name.trim_end_matches('/') == folder
+        || (is_uuid && name.len() >= 8 && last.starts_with(&name.to_ascii_lowercase()))
+}
+
+/// The UUIDs of drives that are named by UUID, by serial number or by folder.
 pub(super) async fn resolve(admin: &AdminArgs, names: &[String]) -> Result<Vec<DriveId>> {
-    if let Ok(ids) = names.iter().map(|name| name.parse()).collect() {
+    // Only the UUID of a file system is written with hyphens.
+    let id = |name: &String| name.parse().ok().filter(|_| !name.contains('-'));
+    if let Some(ids) = names.iter().map(id).collect() {
         return Ok(ids);
     }
     let all: Vec<model::Drive> = client(admin)?.get("drives").await?;

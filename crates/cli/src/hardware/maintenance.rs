@@ -16,7 +16,8 @@ pub struct DrainArgs {
     /// Cancels the drain. Shards that have already moved stay where they are.
     #[arg(long)]
     pub(crate) undo: bool,
-    /// Drains even without enough space or failure domains, or if unreadable objects may be lost.
+    /// Drains even without enough space, or if unreadable objects, or after one more failure of an
+    /// enclosure any objects, may be lost. A smaller loss of tolerance is shown, and needs no flag.
     #[arg(long)]
     pub(crate) force: bool,
     #[command(flatten)]

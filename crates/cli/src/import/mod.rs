@@ -57,8 +57,9 @@ pub struct ImportArgs {
     /// Runs the last passes, and makes the buckets writable. Stop the writes to the source first.
     #[arg(long)]
     cut_over: bool,
-    /// Cuts over without a pass, if the source is lost or the import is abandoned.
-    #[arg(long, requires = "cut_over", conflicts_with = "identities")]
+    /// Cuts over without a pass, and without reading --identities, if the source is lost or the
+    /// import is abandoned.
+    #[arg(long, requires = "cut_over")]
     force: bool,
     /// Lets a pass delete this many versions of a bucket [default: a tenth of them].
     #[arg(long, value_name = "COUNT")]

@@ -1,6 +1,5 @@
 //! The clients with which a volume reaches its cluster, under its own key.
 
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,7 +7,6 @@ use anyhow::Result;
 use enfilade_admin::client::{AdminClient, Refusal};
 use enfilade_admin::signature::Signer;
 use enfilade_host::credentials::RootCredentials;
-use enfilade_host::layout::Layout;
 use enfilade_nas::{AdminApi, Cluster, Config, Routes};
 use enfilade_remote::RemoteError;
 use futures::future::BoxFuture;
@@ -66,14 +64,12 @@ impl AdminApi for VolumeAdmin {
 /// The routes of a volume, whose requests fail after `deadline` without progress.
 pub(super) fn routes(config: &Config, deadline: Duration) -> Result<Arc<Routes>> {
     let own = config.clone();
-    let open = move |url: &str| {
+    let open = move |url: &str, trusted: &str| {
         let user = own.access_key.clone();
         let password = own.secret_key.clone();
         let signer = Signer::new(&RootCredentials { user, password });
-        // The URL is complete, so no embedded cluster is consulted.
-        let nowhere = Layout::new(Path::new("/dev/null"));
         Ok(Arc::new(VolumeAdmin {
-            client: AdminClient::for_command(url, own.ca_cert.as_deref(), &nowhere, signer)?,
+            client: AdminClient::new(url, trusted, signer)?,
             bucket: own.bucket.clone(),
             volume: own.id,
         }) as Arc<dyn AdminApi>)

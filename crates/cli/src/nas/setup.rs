@@ -18,7 +18,7 @@ use super::VolumeArgs;
 use super::clients::connect;
 use crate::commands::{client, print};
 use crate::share::access::{self, Key};
-use crate::share::command::own_gateway;
+use crate::share::command::{foreign_certificates, own_gateway};
 
 const USER_PREFIX: &str = "nas-";
 
@@ -103,7 +103,7 @@ impl Setup<'_> {
         self.client
             .post::<Value>(&format!("policies/{name}/attach"), &holder)
             .await?;
-        let ca_cert = self.client.ca_file().map(std::path::absolute).transpose();
+        let authorities = self.client.authorities().await?;
         Ok(Config {
             bucket: self.bucket.to_owned(),
             id: kept.map_or_else(|| Env::real().random.next_u64() >> 16, |kept| kept.id),
@@ -118,7 +118,8 @@ impl Setup<'_> {
                 _ if self.s3.is_some() => Discovery::Admin,
                 _ => Discovery::All,
             },
-            ca_cert: ca_cert.context("cannot resolve the path of --ca-cert")?,
+            ca_cert: foreign_certificates(self.client, &authorities)?,
+            authorities,
             user: key.user,
             access_key: key.access_key,
             secret_key: key.secret_key,

@@ -183,15 +183,14 @@ async fn set_up(
         "{} belongs to another share: choose another folder with --dir",
         folder.display()
     );
-    let ca_cert = client.ca_file().map(std::path::absolute).transpose();
     let (s3, key) = identify(&client, &args, (&folder, kept), writable).await?;
     let share = Share {
         protocol,
         bucket: bucket.clone(),
         listen: listen_address(protocol, args.listen)?,
         writable,
+        ca_cert: trusted_file(&client, &s3, &folder).await?,
         s3,
-        ca_cert: ca_cert.context("cannot resolve the path of --ca-cert")?,
         key,
         smb_user,
         nas: args.nas.then(|| args.policy.clone()),
@@ -221,6 +220,32 @@ async fn set_up(
     }
     let ready = || print(&args.admin, &summary, || banner(&share, &folder));
     share.serve(&folder, ready).await
+}
+
+/// The absolute path of the client's `--ca-cert`, unless it holds only the cluster's `authorities`.
+pub(crate) fn foreign_certificates(
+    client: &AdminClient,
+    authorities: &str,
+) -> Result<Option<PathBuf>> {
+    let Some(file) = client.ca_file() else {
+        return Ok(None);
+    };
+    let is_foreign = !authorities.contains(&enfilade_crypto::tls::client::read(file)?);
+    let path = is_foreign.then(|| std::path::absolute(file)).transpose();
+    path.context("cannot resolve the path of --ca-cert")
+}
+
+/// The file with the certificates by which the server of a share trusts the gateway `s3`.
+async fn trusted_file(client: &AdminClient, s3: &str, folder: &Path) -> Result<Option<PathBuf>> {
+    let authorities = client.authorities().await?;
+    let foreign = foreign_certificates(client, &authorities)?;
+    if authorities.is_empty() || !s3.starts_with("https") {
+        return Ok(foreign);
+    }
+    let text = enfilade_crypto::tls::client::bundle(foreign.as_deref())? + &authorities;
+    let file = folder.join("ca.crt");
+    files::replace(&file, text.as_bytes(), Secrecy::Public)?;
+    Ok(Some(file))
 }
 
 /// The gateway and the key of a share. For a NAS volume, this sets the volume up.

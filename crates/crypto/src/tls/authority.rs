@@ -32,16 +32,13 @@ pub(super) struct Authority {
 
 impl Authority {
     pub(super) fn derive(credential: &str) -> Result<Self, TlsError> {
-        let mut pkcs8 = Zeroizing::new([0; 48]);
-        pkcs8[..16].copy_from_slice(&PKCS8_PREFIX);
+        let mut seed = Zeroizing::new([0; 32]);
         Salt::new(HKDF_SHA256, b"enfilade cluster authority")
             .extract(credential.as_bytes())
             .expand(&[b"ed25519"], HKDF_SHA256)
-            .and_then(|seed| seed.fill(&mut pkcs8[16..]))
+            .and_then(|output| output.fill(&mut *seed))
             .map_err(TlsError::library)?;
-        let key = PrivatePkcs8KeyDer::from(&pkcs8[..]);
-        let key = KeyPair::from_pkcs8_der_and_sign_algo(&key, &PKCS_ED25519);
-        let key = key.map_err(TlsError::library)?;
+        let key = key_from_seed(&seed)?;
         // With a name of its own, another token's authority is reported as unknown.
         let id = hex::encode(&key.public_key_raw()[..8]);
         let mut params = CertificateParams::default();
@@ -80,7 +77,13 @@ impl Authority {
     }
 }
 
-fn name(common_name: &str) -> DistinguishedName {
+pub(super) fn key_from_seed(seed: &[u8; 32]) -> Result<KeyPair, TlsError> {
+    let pkcs8 = Zeroizing::new([&PKCS8_PREFIX[..], seed].concat());
+    let key = PrivatePkcs8KeyDer::from(&pkcs8[..]);
+    KeyPair::from_pkcs8_der_and_sign_algo(&key, &PKCS_ED25519).map_err(TlsError::library)
+}
+
+pub(super) fn name(common_name: &str) -> DistinguishedName {
     let mut name = DistinguishedName::new();
     name.push(DnType::CommonName, common_name);
     name

@@ -10,7 +10,7 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::{ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
 
-use super::pem::Pem;
+use super::pem::{self, Pem};
 use super::{TlsError, provider};
 
 /// A configuration that trusts the system's authorities and those in `ca_file`.
@@ -21,24 +21,38 @@ use super::{TlsError, provider};
 /// # Errors
 /// When the file is unreadable or malformed.
 pub fn config(ca_file: Option<&Path>) -> Result<Arc<ClientConfig>, TlsError> {
-    let mut roots = RootCertStore::empty();
-    let pinned = match ca_file {
-        Some(path) => {
-            let added = Pem::read(path).and_then(|pem| add(&pem, &mut roots));
-            let path = path.to_owned();
-            added.map_err(|cause| TlsError::Certificate { path, cause })?
-        }
-        None => Vec::new(),
-    };
-    trusting(roots, pinned)
+    config_from_pem(&ca_file.map(read).transpose()?.unwrap_or_default())
 }
 
-/// Like [`config`], with the text of the file.
+/// The certificates in a PEM file, without any key or other text.
+///
+/// # Errors
+/// When the file is unreadable or malformed.
+pub fn read(ca_file: &Path) -> Result<String, TlsError> {
+    let read = Pem::read(ca_file).and_then(|pem| add(&pem, &mut RootCertStore::empty()));
+    let path = ca_file.to_owned();
+    let certificates = read.map_err(|cause| TlsError::Certificate { path, cause })?;
+    Ok(pem::encode(&certificates))
+}
+
+/// All that [`config`] trusts, for a program whose file of authorities replaces the system's.
+///
+/// # Errors
+/// As for [`config`].
+pub fn bundle(ca_file: Option<&Path>) -> Result<String, TlsError> {
+    let system = pem::encode(&rustls_native_certs::load_native_certs().certs);
+    Ok(system + &ca_file.map(read).transpose()?.unwrap_or_default())
+}
+
+/// Like [`config`], with the text of the file, which may be empty.
 ///
 /// # Errors
 /// When the text is malformed.
 pub fn config_from_pem(ca_pem: &str) -> Result<Arc<ClientConfig>, TlsError> {
     let mut roots = RootCertStore::empty();
+    if ca_pem.is_empty() {
+        return trusting(roots, Vec::new());
+    }
     let pinned = add(&Pem::new(ca_pem.as_bytes()), &mut roots)
         .map_err(|cause| TlsError::Library(format!("the CA file is unusable: {cause}")))?;
     trusting(roots, pinned)

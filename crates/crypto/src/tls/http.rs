@@ -51,7 +51,12 @@ impl HttpsClient {
     /// # Errors
     /// When the file is unreadable or malformed.
     pub fn new(ca_file: Option<&Path>) -> Result<Self, TlsError> {
-        Ok(Self::build(client::config(ca_file)?, None))
+        client::config(ca_file).map(Self::trusting)
+    }
+
+    /// Creates a client with a configuration from [`client`].
+    pub fn trusting(tls: Arc<ClientConfig>) -> Self {
+        Self::build(tls, None)
     }
 
     /// A client with the same trust that tunnels HTTPS through `proxy`, in a pool of its own. Plain

@@ -2,8 +2,11 @@
 //! between the processes of a cluster.
 
 mod authority;
+pub mod certificate;
 pub mod client;
+pub mod client_authority;
 pub mod connector;
+pub mod files;
 mod handshake;
 pub mod http;
 pub mod peer;

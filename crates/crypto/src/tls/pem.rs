@@ -12,8 +12,11 @@ use zeroize::Zeroizing;
 /// Enough for a bundle of all public authorities.
 const FILE_BYTES_MAX: u64 = 4 << 20;
 
+/// The byte order mark.
+const MARK: &[u8] = "\u{feff}".as_bytes();
+
 /// The text of a PEM file, without a byte order mark, carriage returns or indentation.
-#[derive(PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 pub(super) struct Pem(Zeroizing<Vec<u8>>);
 
 impl Pem {
@@ -31,13 +34,19 @@ impl Pem {
     pub(super) fn new(bytes: &[u8]) -> Self {
         let mut text = Zeroizing::new(Vec::with_capacity(bytes.len() + 1));
         for line in bytes.split(|byte| matches!(byte, b'\n' | b'\r')) {
-            let line = line.strip_prefix("\u{feff}".as_bytes()).unwrap_or(line);
-            if !line.is_empty() {
-                text.extend_from_slice(line.trim_ascii());
-                text.push(b'\n');
+            for part in <[&[u8]; 2]>::from(split_joined(line)) {
+                let part = part.strip_prefix(MARK).unwrap_or(part);
+                if !part.is_empty() {
+                    text.extend_from_slice(part.trim_ascii());
+                    text.push(b'\n');
+                }
             }
         }
         Self(text)
+    }
+
+    pub(super) fn text(&self) -> String {
+        String::from_utf8_lossy(&self.0).into_owned()
     }
 
     /// All certificates; at least one.
@@ -74,4 +83,26 @@ impl Pem {
         PrivateKeyDer::from_pem_slice(&self.0)
             .map_err(|_| "it contains no valid PEM private key (PKCS#8, PKCS#1 or SEC1)".to_owned())
     }
+}
+
+/// Splits a line after the end of a block. If a file lacks its last newline, `cat` continues that
+/// line with the next file.
+fn split_joined(line: &[u8]) -> (&[u8], &[u8]) {
+    const END: &[u8] = b"-----END ";
+    let label = line
+        .trim_ascii_start()
+        .strip_prefix(END)
+        .unwrap_or_default();
+    match label.windows(5).position(|dashes| dashes == b"-----") {
+        Some(at) => line.split_at(line.len() - label.len() + at + 5),
+        None => (line, &[]),
+    }
+}
+
+/// Certificates as the text of a PEM file.
+pub(super) fn encode(certificates: &[CertificateDer<'_>]) -> String {
+    let block = |der: &CertificateDer<'_>| ::pem::Pem::new("CERTIFICATE", der.to_vec());
+    let style = ::pem::EncodeConfig::new().set_line_ending(::pem::LineEnding::LF);
+    let blocks = certificates.iter().map(block);
+    blocks.map(|it| ::pem::encode_config(&it, style)).collect()
 }

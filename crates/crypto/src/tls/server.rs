@@ -1,123 +1,158 @@
-//! The certificate that S3 and the admin API present to their clients.
+//! Chooses the certificate that S3 and the admin API present to a client.
+//!
+//! An operator's certificate serves the names that it covers. For all others, the process issues
+//! its own under the cluster's authority.
 
+use std::collections::BTreeSet;
 use std::fmt;
-use std::path::{Path, PathBuf};
+use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use rustls::ServerConfig;
-use rustls::sign::{CertifiedKey, SingleCertAndKey};
 
-use super::pem::Pem;
-use super::{TlsError, provider};
+use super::certificate::Certificate;
+use super::client_authority::{BACKDATING, ClientAuthority, RENEWAL_AGE};
+use super::files::CertificateFiles;
+use super::peer::now;
 
-/// A certificate and key from PEM files. Clones share them, and see every reload.
-#[derive(Clone)]
-pub struct ServerTls(Arc<Shared>);
+/// A name of every process, which always gets the certificate from the cluster's authority.
+pub const CLUSTER_NAME: &str = "cluster.enfilade.internal";
 
-struct Shared {
-    certificate_file: PathBuf,
-    key_file: PathBuf,
-    loaded: Mutex<(Files, Arc<ServerConfig>)>,
+/// The most local addresses in a certificate. Local users can reach any address of 127.0.0.0/8.
+const ADDRESSES_MAX: usize = 64;
+
+/// The certificates that a process has from its cluster.
+#[derive(Default)]
+pub struct ClusterCertificates {
+    /// The operator's certificate for all processes.
+    pub shared: Option<Arc<Certificate>>,
+    /// The authorities, each with the Unix time from which it issues. The oldest comes first.
+    pub authorities: Vec<(Duration, ClientAuthority)>,
+    /// The names and addresses of this process.
+    pub names: BTreeSet<String>,
+    /// Whether the process's own files serve even the names that they do not cover. Clients that
+    /// have pinned that certificate rely on it.
+    pub prefers_files: bool,
 }
 
-#[derive(PartialEq, Eq)]
-struct Files {
-    certificate: Pem,
-    key: Pem,
+/// The certificates of a process. Clones share them. The default has none.
+#[derive(Clone, Default)]
+pub struct ServerTls {
+    files: Option<CertificateFiles>,
+    state: Arc<Mutex<State>>,
+}
+
+#[derive(Default)]
+struct State {
+    cluster: ClusterCertificates,
+    /// The local addresses that clients have connected to. They include floating ones, and a
+    /// sandboxed process cannot list the interfaces.
+    addresses: Vec<IpAddr>,
+    issued: Option<Issued>,
+}
+
+struct Issued {
+    at: Duration,
+    /// Its index among the authorities.
+    authority: usize,
+    config: Arc<ServerConfig>,
 }
 
 impl ServerTls {
-    /// Reads and validates a certificate chain and its private key.
-    ///
-    /// # Errors
-    /// When a file is unreadable or malformed, or the key does not match the certificate.
-    pub fn load(certificate_file: &Path, key_file: &Path) -> Result<Self, TlsError> {
-        let paths = Paths(certificate_file, key_file);
-        let files = paths.read()?;
-        let config = paths.parse(&files)?;
-        Ok(Self(Arc::new(Shared {
-            certificate_file: certificate_file.to_owned(),
-            key_file: key_file.to_owned(),
-            loaded: Mutex::new((files, config)),
-        })))
-    }
-
-    /// Reads the files again, and returns whether they have changed. Blocks on the file system.
-    ///
-    /// # Errors
-    /// As for [`ServerTls::load`]. The previous certificate then stays in use.
-    pub fn reload(&self) -> Result<bool, TlsError> {
-        let paths = Paths(&self.0.certificate_file, &self.0.key_file);
-        let files = paths.read()?;
-        if self.0.loaded.lock().0 == files {
-            return Ok(false);
+    /// With the process's own certificate, if it has one.
+    pub fn new(files: Option<CertificateFiles>) -> Self {
+        Self {
+            files,
+            state: Arc::default(),
         }
-        let config = paths.parse(&files)?;
-        *self.0.loaded.lock() = (files, config);
-        Ok(true)
     }
 
-    /// The configuration for a new connection.
-    pub fn config(&self) -> Arc<ServerConfig> {
-        Arc::clone(&self.0.loaded.lock().1)
+    /// The process's own certificate.
+    pub const fn files(&self) -> Option<&CertificateFiles> {
+        self.files.as_ref()
     }
 
-    /// The path of the certificate chain.
-    pub fn certificate_file(&self) -> &Path {
-        &self.0.certificate_file
+    /// The operator's certificate for all processes.
+    pub fn shared(&self) -> Option<Arc<Certificate>> {
+        self.state.lock().cluster.shared.clone()
+    }
+
+    /// Uses these certificates for all further connections.
+    pub fn set(&self, cluster: ClusterCertificates) {
+        let mut state = self.state.lock();
+        (state.cluster, state.issued) = (cluster, None);
+    }
+
+    /// Whether there is any certificate.
+    pub fn is_available(&self) -> bool {
+        let cluster = &self.state.lock().cluster;
+        self.files.is_some() || cluster.shared.is_some() || !cluster.authorities.is_empty()
+    }
+
+    /// The configuration for a client that has connected to `local`, and may ask for a name.
+    pub fn config(&self, name: Option<&str>, local: Option<IpAddr>) -> Option<Arc<ServerConfig>> {
+        self.config_at(name, local, now())
+    }
+
+    pub(super) fn config_at(
+        &self,
+        name: Option<&str>,
+        local: Option<IpAddr>,
+        now: Duration,
+    ) -> Option<Arc<ServerConfig>> {
+        let own = self.files.as_ref().map(CertificateFiles::certificate);
+        let address = local.map(|address| address.to_string());
+        let asked = name.or(address.as_deref()).unwrap_or_default();
+        let mut state = self.state.lock();
+        let takes_all = state.cluster.prefers_files && own.is_some() && asked != CLUSTER_NAME;
+        let operators = Vec::from_iter(own.into_iter().chain(state.cluster.shared.clone()));
+        match operators.iter().find(|it| takes_all || it.covers(asked)) {
+            Some(certificate) => Some(certificate.config()),
+            None => (state.issued(local, now)).or_else(|| Some(operators.first()?.config())),
+        }
+    }
+}
+
+impl State {
+    /// Renews on use, which needs no timer, and also follows a clock that has been set.
+    fn issued(&mut self, local: Option<IpAddr>, now: Duration) -> Option<Arc<ServerConfig>> {
+        if let Some(address) = local.filter(|address| !self.addresses.contains(address)) {
+            if self.addresses.len() == ADDRESSES_MAX {
+                self.addresses.remove(0);
+            }
+            self.addresses.push(address);
+            self.issued = None;
+        }
+        let authorities = &self.cluster.authorities;
+        let authority = authorities.iter().rposition(|(from, _)| *from <= now);
+        let authority = authority.unwrap_or_default();
+        let is_current = |issued: &&Issued| {
+            let earliest = issued.at.saturating_sub(BACKDATING / 2);
+            issued.authority == authority && (earliest..issued.at + RENEWAL_AGE).contains(&now)
+        };
+        if let Some(issued) = self.issued.as_ref().filter(is_current) {
+            return Some(Arc::clone(&issued.config));
+        }
+        let mut names = self.cluster.names.clone();
+        names.extend(self.addresses.iter().map(IpAddr::to_string));
+        names.insert(CLUSTER_NAME.to_owned());
+        let (_, issuer) = authorities.get(authority)?;
+        let issued = issuer.issue(Vec::from_iter(names), now);
+        let log = |error: &_| tracing::error!(%error, "failed to issue a certificate for clients");
+        let config = issued.inspect_err(log).ok()?.config();
+        self.issued = Some(Issued {
+            at: now,
+            authority,
+            config: Arc::clone(&config),
+        });
+        Some(config)
     }
 }
 
 impl fmt::Debug for ServerTls {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "ServerTls({})", self.certificate_file().display())
-    }
-}
-
-/// The certificate file and the key file.
-struct Paths<'a>(&'a Path, &'a Path);
-
-impl Paths<'_> {
-    fn bad_certificate(&self, cause: String) -> TlsError {
-        let path = self.0.to_owned();
-        TlsError::Certificate { path, cause }
-    }
-
-    fn bad_key(&self, cause: String) -> TlsError {
-        let path = self.1.to_owned();
-        TlsError::Key { path, cause }
-    }
-
-    fn read(&self) -> Result<Files, TlsError> {
-        Ok(Files {
-            certificate: Pem::read(self.0).map_err(|cause| self.bad_certificate(cause))?,
-            key: Pem::read(self.1).map_err(|cause| self.bad_key(cause))?,
-        })
-    }
-
-    fn parse(&self, files: &Files) -> Result<Arc<ServerConfig>, TlsError> {
-        let chain = files.certificate.chain();
-        let chain = chain.map_err(|cause| self.bad_certificate(cause))?;
-        let key = files.key.key().map_err(|cause| self.bad_key(cause))?;
-        let provider = provider();
-        let pair = CertifiedKey::from_der(chain, key, &provider).map_err(|error| {
-            self.bad_key(match error {
-                rustls::Error::InconsistentKeys(_) => format!(
-                    "the key does not belong to the first certificate in {}",
-                    self.0.display()
-                ),
-                _ => "expected an RSA key of at least 2048 bits, or an ECDSA or Ed25519 key".into(),
-            })
-        })?;
-        let mut config = ServerConfig::builder_with_provider(provider)
-            .with_safe_default_protocol_versions()
-            .map_err(TlsError::library)?
-            .with_no_client_auth()
-            .with_cert_resolver(Arc::new(SingleCertAndKey::from(pair)));
-        // As on AWS. HTTP/2 would put all transfers of a client into one flow-control window.
-        config.alpn_protocols = vec![b"http/1.1".to_vec()];
-        config.ignore_client_order = true;
-        Ok(Arc::new(config))
+        write!(f, "ServerTls({:?})", self.files)
     }
 }

@@ -14,10 +14,12 @@ use tokio_rustls::TlsConnector;
 
 use super::authority::{Authority, VALIDITY};
 use super::connector::PeerConnector;
+use super::files::CertificateFiles;
 use super::handshake;
 use super::peer::{self, Mode, PeerTls, Rejection, SERVER_NAME};
-use super::server::ServerTls;
 use super::{TlsError, client};
+
+mod clients;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -57,9 +59,9 @@ fn self_signed(folder: &Path, name: &str) -> (PathBuf, PathBuf) {
     (cert_file, key_file)
 }
 
-async fn trusts(ca_file: &Path, server: &ServerTls, name: &str) -> bool {
+async fn trusts(ca_file: &Path, server: &CertificateFiles, name: &str) -> bool {
     let client = client::config(Some(ca_file)).unwrap();
-    connects(client, server.config(), name).await
+    connects(client, server.certificate().config(), name).await
 }
 
 #[tokio::test]
@@ -156,7 +158,7 @@ async fn a_bad_replacement_keeps_the_previous_certificate() {
     let [live, second] = ["live", "second"].map(|name| self_signed(folder.path(), name));
     let first = folder.path().join("first.crt");
     std::fs::copy(&live.0, &first).unwrap();
-    let server = ServerTls::load(&live.0, &live.1).unwrap();
+    let server = CertificateFiles::load(&live.0, &live.1).unwrap();
     assert_eq!(server.reload(), Ok(false));
     std::fs::copy(&second.0, &live.0).unwrap();
     let error = server.reload().unwrap_err();
@@ -182,9 +184,9 @@ fn errors_name_the_file_and_never_quote_it() {
         "-----BEGIN PRIVATE KEY-----\nc2VjcmV0".to_owned(),
     ] {
         std::fs::write(&bad, text).unwrap();
-        let error = ServerTls::load(&bad, &key).unwrap_err();
+        let error = CertificateFiles::load(&bad, &key).unwrap_err();
         assert!(matches!(&error, TlsError::Certificate { path, .. } if *path == bad));
-        let error = ServerTls::load(&cert, &bad).unwrap_err();
+        let error = CertificateFiles::load(&cert, &bad).unwrap_err();
         assert!(matches!(&error, TlsError::Key { path, .. } if *path == bad));
         assert!(!error.to_string().contains("c2VjcmV0"), "{error}");
         assert!(client::config(Some(&bad)).is_err());
@@ -203,7 +205,7 @@ async fn a_file_from_windows_works_and_an_authority_vouches_only_for_its_names()
     let leaf = leaf.signed_by(&key, &Issuer::new(ca, ca_key)).unwrap();
     let text = format!("\u{feff}{}{}", leaf.pem(), key.serialize_pem());
     std::fs::write(&both, text.replace('\n', "\r\n")).unwrap();
-    let server = ServerTls::load(&both, &both).unwrap();
+    let server = CertificateFiles::load(&both, &both).unwrap();
     assert!(trusts(&ca_file, &server, "s3.test").await);
     assert!(!trusts(&ca_file, &server, "other.test").await);
 }

@@ -30,6 +30,9 @@ pub struct External {
     /// `video/*`. If the list is empty, the program runs for every object.
     #[serde(default)]
     pub types: Vec<String>,
+    /// Whether the program may use the network.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub network: bool,
 }
 
 impl External {
@@ -73,7 +76,7 @@ impl External {
             return Ok(());
         }
         let input = copy(source, END_BYTES).await?;
-        let output = sandbox.run_program(&self.command, input, MEMORY).await;
+        let output = sandbox.run_program(self, input, MEMORY).await;
         conclude("external", output.and_then(|output| parse(&output)), found)
     }
 

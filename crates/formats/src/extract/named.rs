@@ -87,7 +87,7 @@ impl ProgramRunner {
         }
         let mut resident = self.turn.lock().await;
         let input = external::copy(source, program.whole_up_to.unwrap_or(END_BYTES)).await?;
-        let command = &program.external.command;
+        let command = &program.external;
         let output = if program.stay_alive {
             let kind = found.text("file.type").unwrap_or_default();
             resident.ask(&self.sandbox, command, (&input, kind)).await

@@ -213,6 +213,7 @@ fn shell(script: &str) -> External {
     External {
         command: ["/bin/sh", "-c", script].map(String::from).into(),
         types: Vec::new(),
+        network: false,
     }
 }
 
@@ -262,6 +263,7 @@ async fn a_program_runs_only_for_its_types_and_a_missing_one_is_retried() {
     let external = External {
         command: vec!["/nonexistent/ffprobe".to_owned()],
         types: vec!["video/*".to_owned(), "application/MXF".to_owned()],
+        network: false,
     };
     let sandbox = Sandbox::in_process(Limits::extraction());
     for file in [mxf(), samples::mov(100, 25, true)] {
@@ -276,7 +278,12 @@ fn invalid_settings_of_the_external_extractor_are_refused() {
     let check = |command: &[&str], kind: &str| {
         let command = command.iter().map(|&word| word.to_owned()).collect();
         let types = vec![kind.to_owned()];
-        External { command, types }.validate()
+        External {
+            command,
+            types,
+            network: false,
+        }
+        .validate()
     };
     assert_eq!(check(&["ffprobe"], "video/*"), Ok(()));
     assert!(check(&[], "video/*").unwrap_err().contains("`command`"));

@@ -16,7 +16,7 @@ use rustix::process::{
 
 use super::limits::{Allowance, STACK};
 use super::process::NOT_STARTED;
-use super::{SUBCOMMAND, child, fork, isolate};
+use super::{SUBCOMMAND, child, fork, isolate, restrict};
 
 /// The stack of an external program, which is the default of Linux.
 const PROGRAM_STACK: u64 = 8 << 20;
@@ -71,7 +71,9 @@ fn run(arguments: &[OsString]) -> io::Result<()> {
     if let ([_, _, _, program, arguments @ ..], false) = (arguments, forks) {
         lower(Resource::Stack, PROGRAM_STACK, PROGRAM_STACK)?;
         lower(Resource::Fsize, PROGRAM_FILE, PROGRAM_FILE)?;
-        let error = Command::new(program).args(arguments).exec();
+        let mut command = Command::new(program);
+        restrict::enforce(&mut command)?;
+        let error = command.args(arguments).exec();
         return Err(io::Error::other(format!("{}: {error}", program.display())));
     }
     let socket = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);

@@ -12,6 +12,7 @@ mod limits;
 mod process;
 mod range_file;
 mod resident;
+mod restrict;
 mod session;
 #[cfg(test)]
 mod tests;
@@ -22,6 +23,7 @@ use std::fs::File;
 use std::ops::Range;
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
+use std::path::PathBuf;
 use std::process::{Command, ExitCode, Stdio};
 use std::sync::Arc;
 
@@ -37,8 +39,9 @@ pub use failure::{Failure, SourceError};
 pub use limits::Limits;
 pub(crate) use range_file::RangeFile;
 pub(crate) use resident::Resident;
+pub use restrict::can_hide_files;
 
-use crate::Extracted;
+use crate::{External, Extracted};
 use limits::Allowance;
 use process::Process;
 use session::{Session, Step};
@@ -97,8 +100,19 @@ pub struct Sandbox {
     slots: Arc<Semaphore>,
     /// The process that forks the parsers of extractions, while it is idle.
     forker: Arc<Mutex<Option<Forker>>>,
+    hidden: Hidden,
     #[cfg(any(test, feature = "test-util"))]
     in_process: bool,
+}
+
+/// Lists the files and folders that an external program must not reach.
+#[derive(Clone)]
+struct Hidden(Arc<dyn Fn() -> Vec<PathBuf> + Send + Sync>);
+
+impl std::fmt::Debug for Hidden {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.0().fmt(f)
+    }
 }
 
 /// A process of [`fork`], its control socket, and the number of its parsers so far.
@@ -112,9 +126,17 @@ impl Sandbox {
             limits,
             slots: Arc::new(Semaphore::new(limits.children)),
             forker: Arc::default(),
+            hidden: Hidden(Arc::new(Vec::new)),
             #[cfg(any(test, feature = "test-util"))]
             in_process: false,
         }
+    }
+
+    /// Keeps external programs from the absolute paths that `list` gives at each of their starts.
+    #[must_use]
+    pub fn hiding(mut self, list: impl Fn() -> Vec<PathBuf> + Send + Sync + 'static) -> Self {
+        self.hidden = Hidden(Arc::new(list));
+        self
     }
 
     /// A stand-in for test executables. Threads speak the children's protocol, without the limits
@@ -180,7 +202,7 @@ impl Sandbox {
     /// when it cannot be started.
     pub async fn run_program(
         &self,
-        arguments: &[String],
+        program: &External,
         input: File,
         memory: u64,
     ) -> Result<Vec<u8>, Failure> {
@@ -189,7 +211,7 @@ impl Sandbox {
             memory,
             ..self.limits.allowance(0)
         };
-        let mut command = self.program(&allowance, arguments)?;
+        let mut command = self.program(&allowance, program)?;
         let (reader, writer) = std::io::pipe().map_err(Failure::unavailable)?;
         let reader = pipe::Receiver::from_owned_fd(reader.into()).map_err(Failure::unavailable)?;
         command.stdin(input).stdout(writer);
@@ -221,7 +243,8 @@ impl Sandbox {
     }
 
     /// The command that starts an external program.
-    fn program(&self, allowance: &Allowance, arguments: &[String]) -> Result<Command, Failure> {
+    fn program(&self, allowance: &Allowance, program: &External) -> Result<Command, Failure> {
+        let arguments = &program.command;
         if arguments.is_empty() {
             return Err(Failure::unavailable("its argument list is empty"));
         }
@@ -232,7 +255,9 @@ impl Sandbox {
             command.envs(std::env::var_os("PATH").map(|path| ("PATH", path)));
             return Ok(command);
         }
-        Ok(confine::command(allowance, arguments))
+        let mut command = confine::command(allowance, arguments);
+        restrict::describe(&mut command, &self.hidden.0(), program.network);
+        Ok(command)
     }
 
     async fn slot(&self) -> Result<OwnedSemaphorePermit, Failure> {

@@ -22,6 +22,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::limits::Allowance;
 use super::process::Process;
 use super::{Failure, PRINTED_MAX, Sandbox};
+use crate::External;
 
 /// The least time that a program has to become ready.
 const START_TIME: Duration = Duration::from_secs(120);
@@ -53,7 +54,7 @@ impl Resident {
     pub(crate) async fn ask(
         &mut self,
         sandbox: &Sandbox,
-        arguments: &[String],
+        program: &External,
         (object, kind): (&File, &str),
     ) -> Result<Value, Failure> {
         self.requests += 1;
@@ -74,7 +75,7 @@ impl Resident {
         if let Some((_, cause)) = (self.failed.as_ref()).filter(|it| it.0.elapsed() < START_PAUSE) {
             return Err(Failure::unavailable(cause));
         }
-        let started = Running::start(sandbox, arguments, &allowance).await;
+        let started = Running::start(sandbox, program, &allowance).await;
         let mut new = started.map_err(|failure| {
             let cause = match failure {
                 Failure::Unavailable(cause) => cause,
@@ -121,11 +122,11 @@ const fn lifelong(allowance: &Allowance) -> Allowance {
 impl Running {
     async fn start(
         sandbox: &Sandbox,
-        arguments: &[String],
+        program: &External,
         allowance: &Allowance,
     ) -> Result<Self, Failure> {
         let slot = sandbox.slot().await?;
-        let mut command = sandbox.program(&lifelong(allowance), arguments)?;
+        let mut command = sandbox.program(&lifelong(allowance), program)?;
         let (stdin, input) = io::pipe().map_err(Failure::unavailable)?;
         let (output, stdout) = io::pipe().map_err(Failure::unavailable)?;
         let input = pipe::Sender::from_owned_fd(input.into()).map_err(Failure::unavailable)?;

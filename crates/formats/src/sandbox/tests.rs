@@ -22,10 +22,14 @@ impl Source for Offline {
 }
 
 async fn shell(limits: Limits, script: &str) -> Result<Vec<u8>, Failure> {
-    let arguments = ["sh", "-c", script].map(str::to_owned);
+    let program = External {
+        command: ["sh", "-c", script].map(str::to_owned).into(),
+        types: Vec::new(),
+        network: false,
+    };
     let input = File::open("/dev/null").unwrap();
     let sandbox = Sandbox::in_process(limits);
-    let result = sandbox.run_program(&arguments, input, 0).await;
+    let result = sandbox.run_program(&program, input, 0).await;
     // The slot returns only when the child has been reaped.
     drop(sandbox.slot().await.unwrap());
     result

@@ -15,7 +15,7 @@ use serde_json::{Map, Value};
 /// The start of every line.
 pub(super) const PREFIX: &[u8] = br#"{"time":""#;
 
-/// The length of a generated access key. Generated secret keys are longer.
+/// The length of a generated access key. Of a shorter text, even a few characters reveal too much.
 const ACCESS_KEY_LEN: usize = 20;
 
 /// The typical memory of a caller, which is built for each request.
@@ -166,7 +166,12 @@ impl<'a, T> Request<'a, T> {
             user: record.user(),
             arn: record.caller.as_ref().map(Caller::arn),
             access_key: key.filter(|_| is_verified),
-            claimed_key: key.filter(|_| !is_verified).map(abridged),
+            claimed_key: key
+                .filter(|_| !is_verified)
+                .map(|key| match record.is_key_known {
+                    true => key.into(),
+                    false => abridged(key),
+                }),
             fields,
             parameters: &record.parameters,
             status: record.status,
@@ -210,11 +215,11 @@ impl<'a> S3Fields<'a> {
     }
 }
 
-/// Shortens an unverified key that could be a secret key in the wrong field.
+/// Shortens an unknown key, which could be a secret key in the wrong field.
 fn abridged(key: &str) -> Cow<'_, str> {
-    match key.len() > ACCESS_KEY_LEN {
+    match key.len() >= ACCESS_KEY_LEN {
         true => format!("{}...", key.chars().take(4).collect::<String>()).into(),
-        false => key.into(),
+        false => "(unknown)".into(),
     }
 }
 

@@ -12,6 +12,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
+use arc_swap::ArcSwapOption;
 use enfilade_gateway::access::{AccessObserver, AccessRecord};
 use enfilade_meta::env::Env;
 use prometheus::Registry;
@@ -69,14 +70,6 @@ impl AuditLog {
         }))
     }
 
-    /// An observer that logs the requests of the gateway with this name.
-    pub fn observer(self: &Arc<Self>, gateway: &str) -> Arc<dyn AccessObserver> {
-        Arc::new(GatewayObserver {
-            log: Arc::clone(self),
-            gateway: gateway.into(),
-        })
-    }
-
     /// Logs a request to the admin port.
     pub fn record_admin(&self, record: AdminRecord) {
         self.push(Entry::Admin(Box::new(record)));
@@ -90,15 +83,38 @@ impl AuditLog {
     }
 }
 
+/// The audit log of a process while it is switched on. Clones share it.
+#[derive(Clone, Default)]
+pub struct Audit(Arc<ArcSwapOption<AuditLog>>);
+
+impl Audit {
+    pub fn log(&self) -> Option<Arc<AuditLog>> {
+        self.0.load_full()
+    }
+
+    pub fn set(&self, log: Option<Arc<AuditLog>>) {
+        self.0.store(log);
+    }
+
+    /// An observer that logs the requests of the gateway with this name.
+    pub fn observer(&self, gateway: &str) -> Arc<dyn AccessObserver> {
+        Arc::new(GatewayObserver {
+            audit: self.clone(),
+            gateway: gateway.into(),
+        })
+    }
+}
+
 struct GatewayObserver {
-    log: Arc<AuditLog>,
+    audit: Audit,
     gateway: Arc<str>,
 }
 
 impl AccessObserver for GatewayObserver {
     fn observe(&self, record: &Arc<AccessRecord>) {
-        let gateway = Arc::clone(&self.gateway);
-        self.log.push(Entry::S3(gateway, Arc::clone(record)));
+        if let Some(log) = &*self.audit.0.load() {
+            log.push(Entry::S3(Arc::clone(&self.gateway), Arc::clone(record)));
+        }
     }
 }
 

@@ -41,7 +41,13 @@ impl Fixture {
     fn request(&self, key: &str) {
         let mut record = AccessRecord::default();
         record.key = Some(key.to_owned());
-        self.log.observer("gateway").observe(&Arc::new(record));
+        self.observe(record);
+    }
+
+    fn observe(&self, record: AccessRecord) {
+        let audit = super::Audit::default();
+        audit.set(Some(Arc::clone(&self.log)));
+        audit.observer("gateway").observe(&Arc::new(record));
     }
 
     fn write(&mut self, key: &str) {
@@ -80,16 +86,18 @@ fn hostile_text_stays_in_one_printable_line() {
 #[test]
 fn an_unverified_key_that_could_be_a_secret_is_abridged() {
     let (mut fixture, _folder) = Fixture::new();
-    for key in ["K".repeat(20), "s".repeat(40)] {
+    let (known, long) = ("K".repeat(24), "s".repeat(20));
+    for key in [&known, &long, "password"] {
         let mut record = AccessRecord::default();
-        record.access_key = Some(key);
-        fixture.log.observer("gateway").observe(&Arc::new(record));
+        (record.access_key, record.is_key_known) = (Some(key.to_owned()), key == known);
+        fixture.observe(record);
     }
     fixture.writer.write_next();
     let lines = lines(&fixture.path);
-    assert_eq!(lines[0]["claimed_key"], "K".repeat(20));
+    assert_eq!(lines[0]["claimed_key"], known);
     assert_eq!(lines[0].get("access_key"), None);
     assert_eq!(lines[1]["claimed_key"], "ssss...");
+    assert_eq!(lines[2]["claimed_key"], "(unknown)");
 }
 
 #[test]

@@ -52,6 +52,13 @@ impl AuditSettings {
         self.files.unwrap_or(FILES_DEFAULT)
     }
 
+    /// The current file, and all that a rotation can create.
+    pub fn paths(&self) -> Vec<PathBuf> {
+        let rotated =
+            (1..self.files()).map(|number| self.path.with_added_extension(number.to_string()));
+        rotated.chain([self.path.clone()]).collect()
+    }
+
     /// Validates the settings without opening anything.
     ///
     /// # Errors

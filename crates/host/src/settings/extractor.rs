@@ -49,6 +49,8 @@ pub struct ExtractorConfig {
     whole_up_to: Option<Capacity>,
     #[serde(default)]
     stay_alive: bool,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    network: bool,
 }
 
 impl ExtractorConfig {
@@ -68,7 +70,14 @@ impl ExtractorConfig {
             "`external.{name}` belongs to [extractor]; choose another `name`"
         );
         let (command, types) = (self.command.clone(), self.types.clone());
-        let mut program = Program::new(name.to_owned(), External { command, types });
+        let mut program = Program::new(
+            name.to_owned(),
+            External {
+                command,
+                types,
+                network: self.network,
+            },
+        );
         program.external.validate().map_err(anyhow::Error::msg)?;
         program.memory = self.memory.map_or(program.memory, |size| size.0.get());
         ensure!(

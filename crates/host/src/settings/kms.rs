@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, ensure};
 use clap::Args;
+use enfilade_crypto::tls::client;
 use enfilade_crypto::tls::http::HttpsClient;
 use enfilade_crypto::tls::http::proxy::Proxy;
 use enfilade_gateway::kms::{self, VaultSettings};
@@ -92,6 +93,26 @@ impl KmsConfig {
     /// # Errors
     /// Names the invalid setting.
     pub fn load(&self) -> Result<VaultSettings> {
+        let settings = self.connect(&self.read_ca()?, String::new())?;
+        let token = self.read_token()?;
+        Ok(VaultSettings { token, ..settings })
+    }
+
+    /// The certificates in `ca_cert`; empty without that file.
+    ///
+    /// # Errors
+    /// When it is unreadable or malformed.
+    pub fn read_ca(&self) -> Result<String> {
+        let read = self.ca_cert.as_deref().map(client::read).transpose();
+        let read = read.context("invalid --vault-ca-cert (kms.ca_cert)")?;
+        Ok(read.unwrap_or_default())
+    }
+
+    /// Like [`Self::load`], with the contents of the files.
+    ///
+    /// # Errors
+    /// Names the invalid setting.
+    pub fn connect(&self, ca_pem: &str, token: String) -> Result<VaultSettings> {
         let uri = self.address.parse::<Uri>().ok().filter(|uri| {
             let plain_host = uri
                 .authority()
@@ -120,12 +141,12 @@ impl KmsConfig {
             "invalid --vault-proxy (kms.proxy): over HTTP, the proxy could read the token and the \
              keys; use an https address for Vault"
         );
-        let client = HttpsClient::new(self.ca_cert.as_deref());
+        let client = client::config_from_pem(ca_pem).map(HttpsClient::trusting);
         let client = client.context("invalid --vault-ca-cert (kms.ca_cert)")?;
         Ok(VaultSettings {
             address: self.address.clone(),
             mount: mount.to_owned(),
-            token: self.read_token()?,
+            token,
             default_key: self.key.clone(),
             timeout: REQUEST_TIMEOUT,
             client: client.through(proxy.as_ref()),

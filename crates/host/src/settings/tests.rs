@@ -185,10 +185,11 @@ fn tls_and_admin_access_read_back_and_incomplete_sections_are_refused() {
     let mut config = parse(FULL, &variables).unwrap();
     assert_eq!(parse(&config.text().unwrap(), &[]).unwrap(), config);
     let access = config.admin.access();
-    assert!(!access.basic_auth && access.open_metrics && access.open_health);
+    assert!(!access.basic_auth && !access.names_users() && access.open_health);
     config.anchor(Path::new("/etc/enfilade"));
     assert_eq!(config.tls.key, Some("/etc/enfilade/s3.key".into()));
-    assert!(complaint(FULL, &variables[..2]).contains("a gateway needs tls.cert"));
+    // The cluster has a certificate for a process that has none.
+    assert!(parse(FULL, &variables[..2]).unwrap().tls.required);
     assert!(complaint(FULL, &variables[..3]).contains("tls.key is missing"));
 }
 

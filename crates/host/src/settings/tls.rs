@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Result, anyhow, bail};
 use clap::Args;
-use enfilade_crypto::tls::server::ServerTls;
+use enfilade_crypto::tls::files::CertificateFiles;
 use enfilade_crypto::tls::{TlsError, restrict_to_aes_256, restrict_to_rustls};
 use http::Uri;
 use serde::{Deserialize, Serialize};
@@ -50,13 +50,6 @@ pub struct TlsFlags {
     tls_aes256_only: bool,
 }
 
-/// A [`TlsConfig`] whose files have been validated.
-#[derive(Debug, Clone, Default)]
-pub struct LoadedTls {
-    pub certificate: Option<ServerTls>,
-    pub required: bool,
-}
-
 impl From<&TlsFlags> for TlsConfig {
     fn from(flags: &TlsFlags) -> Self {
         Self {
@@ -88,14 +81,11 @@ impl TlsConfig {
         }
     }
 
-    /// Checks that the keys of the section fit together. `serves_s3` is true for a gateway.
-    pub(super) fn check(&self, serves_s3: bool) -> Result<()> {
+    /// Checks that the keys of the section fit together.
+    pub(super) fn check(&self) -> Result<()> {
         match (&self.cert, &self.key) {
             (Some(_), None) => bail!("tls.key is missing: tls.cert needs its private key"),
             (None, Some(_)) => bail!("tls.cert is missing: tls.key needs its certificate"),
-            (None, None) if self.required && serves_s3 => {
-                bail!("tls.required is set, so a gateway needs tls.cert and tls.key")
-            }
             _ => Ok(()),
         }
     }
@@ -105,7 +95,7 @@ impl TlsConfig {
     ///
     /// # Errors
     /// Names the setting whose file is unreadable or malformed.
-    pub fn load(&self) -> Result<LoadedTls> {
+    pub fn load(&self) -> Result<Option<CertificateFiles>> {
         if self.rustls_only {
             restrict_to_rustls();
         }
@@ -114,11 +104,9 @@ impl TlsConfig {
         }
         let absolute = |path: &Path| std::path::absolute(path).unwrap_or_else(|_| path.into());
         let files = self.cert.as_deref().zip(self.key.as_deref());
-        let loaded = files.map(|(cert, key)| ServerTls::load(&absolute(cert), &absolute(key)));
-        Ok(LoadedTls {
-            certificate: loaded.transpose().map_err(|error| name_setting(&error))?,
-            required: self.required,
-        })
+        let load = |(cert, key)| CertificateFiles::load(&absolute(cert), &absolute(key));
+        let loaded = files.map(load).transpose();
+        loaded.map_err(|error| name_setting(&error))
     }
 }
 

@@ -15,6 +15,9 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use utoipa::ToSchema;
 
+use super::passwords::Passwords;
+use super::saved::Saved;
+
 /// The format of the documents and of the state file.
 pub(super) const VERSION: u32 = 1;
 
@@ -35,6 +38,9 @@ pub struct Policy {
     pub phase: Option<Phase>,
     /// The latest rotation.
     pub(super) rotation: Option<Rotation>,
+    /// The latest change of the root password.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub password: Option<PasswordChange>,
     /// Whether the change may proceed without enclosures that do not respond.
     force: bool,
     /// The processes without which the latest change proceeded.
@@ -56,6 +62,8 @@ pub enum Phase {
     AcceptNewToken,
     SendNewToken,
     RefuseOldToken,
+    AcceptNewPassword,
+    RefuseOldPassword,
 }
 
 /// A change that an operator requests.
@@ -64,6 +72,16 @@ pub(crate) enum Change {
     EnableTls,
     DisableTls,
     RotateToken,
+    SetPassword,
+}
+
+/// Names a root password. Nothing here derives from it: the processes get it from each other.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PasswordChange {
+    /// A random id.
+    pub id: String,
+    /// The admin address of the process that had it first, unless that is an enclosure's.
+    pub origin: Option<String>,
 }
 
 /// The replacement of one credential by another, both named by their fingerprints.
@@ -118,7 +136,13 @@ impl Phase {
             Self::ConnectWithTls | Self::RefusePlaintext => Change::EnableTls,
             Self::AcceptPlaintext | Self::ConnectInPlaintext => Change::DisableTls,
             Self::AcceptNewToken | Self::SendNewToken | Self::RefuseOldToken => Change::RotateToken,
+            Self::AcceptNewPassword | Self::RefuseOldPassword => Change::SetPassword,
         }
+    }
+
+    /// Whether a process needs the new root password to apply it.
+    pub fn needs_password(self) -> bool {
+        self.change() == Change::SetPassword
     }
 
     /// Whether the next phase refuses requests that were still sent before this one.
@@ -137,6 +161,8 @@ impl fmt::Display for Phase {
             Self::AcceptNewToken => "accept the new token",
             Self::SendNewToken => "send the new token",
             Self::RefuseOldToken => "refuse the old token",
+            Self::AcceptNewPassword => "accept the new password",
+            Self::RefuseOldPassword => "refuse the old password",
         })
     }
 }
@@ -238,6 +264,23 @@ impl Policy {
         Ok(self)
     }
 
+    /// Begins to change the root password. It replaces an unfinished change of it, whose new
+    /// password may have been lost with the only process that had it.
+    ///
+    /// # Errors
+    /// When another change is in progress.
+    pub fn set_password(mut self, change: PasswordChange, force: bool) -> Result<Self> {
+        self.resume(Change::SetPassword, force)?;
+        self.password = Some(change);
+        self.begin(Phase::AcceptNewPassword, force);
+        Ok(self)
+    }
+
+    /// Whether the cluster has no policy yet.
+    pub(super) fn is_absent(&self) -> bool {
+        self.revision == 0 && self.step == 0
+    }
+
     /// Whether `change` is already in progress.
     fn resume(&mut self, change: Change, force: bool) -> Result<bool> {
         let command = match self.phase.map(Phase::change) {
@@ -246,11 +289,12 @@ impl Policy {
                 self.force |= force;
                 return Ok(true);
             }
-            Some(Change::EnableTls) => "tls enable",
-            Some(Change::DisableTls) => "tls disable",
-            Some(Change::RotateToken) => "token rotate",
+            Some(Change::EnableTls) => "cluster tls enable",
+            Some(Change::DisableTls) => "cluster tls disable",
+            Some(Change::RotateToken) => "cluster token rotate",
+            Some(Change::SetPassword) => "security root-password",
         };
-        bail!("another change is in progress; finish it with `enfilade cluster {command}`")
+        bail!("another change is in progress; finish it with `enfilade {command}`")
     }
 
     fn begin(&mut self, phase: Phase, force: bool) {
@@ -266,6 +310,7 @@ impl Policy {
             Some(Phase::AcceptPlaintext) => (Some(Phase::ConnectInPlaintext), Mode::Off),
             Some(Phase::AcceptNewToken) => (Some(Phase::SendNewToken), self.mode),
             Some(Phase::SendNewToken) => (Some(Phase::RefuseOldToken), self.mode),
+            Some(Phase::AcceptNewPassword) => (Some(Phase::RefuseOldPassword), self.mode),
             _ => (None, self.mode),
         };
         self.step += u64::from(self.phase.is_some());
@@ -277,11 +322,16 @@ impl Policy {
         self
     }
 
-    /// Replaces a restored policy by the newer step and mode that a process has saved.
-    pub fn supersede(&self, step: u64, mode: Mode) -> Self {
+    /// Replaces a restored or absent policy by the newer state that a process has saved.
+    pub fn supersede(&self, saved: &Saved) -> Self {
+        let named = |id: &str| PasswordChange {
+            id: id.to_owned(),
+            origin: None,
+        };
         Self {
-            step: step + 1,
-            mode,
+            step: saved.step.unwrap_or_default() + 1,
+            mode: saved.mode,
+            password: saved.root.as_ref().and_then(Passwords::id).map(named),
             revision: self.revision,
             ..Self::default()
         }

@@ -8,8 +8,9 @@ use enfilade_crypto::tls::peer::Mode;
 use enfilade_meta::env::Env;
 use serde::{Deserialize, Serialize};
 
+use super::passwords::Passwords;
 use super::policy::{Phase, Policy, Rotation, VERSION, fingerprint};
-use crate::credentials::Token;
+use crate::credentials::{RootCredentials, Token};
 use crate::files::{self, Secrecy};
 
 const FILE: &str = "transport.json";
@@ -26,6 +27,9 @@ pub struct Saved {
     pub mode: Mode,
     /// `None` while the configured token is the only one.
     pub(super) tokens: Option<Tokens>,
+    /// `None` while the configured root credentials apply.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) root: Option<Passwords>,
 }
 
 /// The credentials of a process after a rotation has begun.
@@ -49,18 +53,30 @@ pub fn current_token(folder: &Path, configured: &Token) -> Result<Token> {
 /// Makes a new process use mutual TLS from its first connection. Its state is then one step ahead
 /// of a cluster without a policy, which therefore adopts the mode; any stored policy prevails.
 ///
+/// The first process of a cluster also passes the root credentials, which become the cluster's.
+///
 /// # Errors
 /// When the state file cannot be read or written.
-pub fn start_with_tls(folder: &Path, token: &Token) -> Result<()> {
+pub fn start_with_tls(folder: &Path, token: &Token, root: Option<&RootCredentials>) -> Result<()> {
     let mut saved = Saved::read(Some(folder), token)?;
-    if saved.step.is_some() {
-        return Ok(());
-    }
-    (saved.step, saved.mode) = (Some(1), Mode::Required);
+    saved.propose(Mode::Required, root);
     saved.write(folder)
 }
 
+/// A random name.
+pub fn random_id() -> String {
+    format!("{:016x}", Env::real().random.next_u64())
+}
+
 impl Saved {
+    /// Puts a state that has followed no policy one step ahead of a cluster without one.
+    pub(super) fn propose(&mut self, mode: Mode, root: Option<&RootCredentials>) {
+        if self.step.is_none() {
+            (self.step, self.mode) = (Some(1), mode);
+            self.root = root.map(|root| Passwords::new(random_id(), root));
+        }
+    }
+
     /// Reads the state. A configured token that the process has never had replaces the saved ones.
     pub fn read(folder: Option<&Path>, configured: &Token) -> Result<Self> {
         let cluster = configured.cluster.to_string();
@@ -70,10 +86,11 @@ impl Saved {
             return Ok(Self {
                 version: VERSION,
                 cluster,
-                id: format!("{:016x}", Env::real().random.next_u64()),
+                id: random_id(),
                 step: None,
                 mode: Mode::Off,
                 tokens: None,
+                root: None,
             });
         };
         let configured = fingerprint(&configured.credential);
@@ -118,7 +135,7 @@ impl Saved {
     /// The state that `policy` demands. An older policy, from a restored backup, changes nothing.
     ///
     /// # Errors
-    /// When the new token cannot be unsealed.
+    /// When the new token cannot be unsealed, or the new password has not arrived.
     pub(crate) fn following(
         &self,
         policy: &Policy,
@@ -126,7 +143,9 @@ impl Saved {
         keyring: &Keyring,
     ) -> Result<Self> {
         let mut next = self.clone();
-        if Some(policy.step) < self.step {
+        // The founder of a new cluster may be about to store a policy that requires TLS.
+        let is_undecided = policy.is_absent() && self.step.is_none();
+        if is_undecided || Some(policy.step) < self.step {
             return Ok(next);
         }
         (next.step, next.mode) = (Some(policy.step), policy.mode);
@@ -138,6 +157,15 @@ impl Saved {
             });
             let rotated = held.rotated(rotation, policy.phase, keyring)?;
             next.tokens = rotated.or(next.tokens);
+        }
+        if let Some(change) = &policy.password {
+            let keeps_current = policy.phase == Some(Phase::AcceptNewPassword);
+            let adopt = |root: &mut Passwords| root.adopt(&change.id, keeps_current);
+            ensure!(
+                next.root.as_mut().is_some_and(adopt)
+                    || !policy.phase.is_some_and(Phase::needs_password),
+                "no process has handed over the new root password"
+            );
         }
         Ok(next)
     }

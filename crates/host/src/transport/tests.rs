@@ -2,7 +2,9 @@
 
 use std::os::unix::fs::PermissionsExt as _;
 
-use super::policy::Phase;
+use enfilade_meta::env::Env;
+
+use super::policy::{PasswordChange, Phase};
 use super::*;
 
 fn token(seed: u64) -> Token {
@@ -13,7 +15,7 @@ fn token(seed: u64) -> Token {
 }
 
 fn start(folder: &Path, configured: &Token) -> Transport {
-    Transport::open(folder, configured.clone(), LoadedTls::default()).unwrap()
+    Transport::open(folder, Configured::sample(configured.clone())).unwrap()
 }
 
 fn rotation(policy: Policy, from: &Token, to: &Token, keyring: &Keyring) -> Policy {
@@ -129,4 +131,70 @@ fn a_change_is_resumed_and_only_force_skips_an_enclosure() {
     assert_eq!(forced.step, policy.step);
     assert_eq!(forced.phase, Some(Phase::ConnectWithTls));
     assert!(skips(&forced, "enclosure 2"));
+}
+
+#[test]
+fn a_new_process_keeps_tls_until_the_cluster_has_a_policy() {
+    let (transport, keyring) = (Transport::ephemeral(token(1)), Keyring::default());
+    transport.apply(&Policy::default(), &keyring).unwrap();
+    assert_eq!(transport.tls().mode(), Mode::Unknown);
+    let founder = Transport::ephemeral(token(1));
+    founder.found(Mode::Required).unwrap();
+    let first = Policy::default().supersede(&founder.saved());
+    transport.apply(&first, &keyring).unwrap();
+    assert_eq!(transport.tls().mode(), Mode::Required);
+    let password = founder.password(&first.password.unwrap().id).unwrap();
+    assert_eq!(password.credentials, founder.root_credentials());
+}
+
+fn started_with(folder: &Path, password: &str, is_embedded: bool) -> Transport {
+    let configured = Configured {
+        root: RootCredentials::new("root".to_owned(), password.to_owned()).unwrap(),
+        is_embedded,
+        ..Configured::sample(token(1))
+    };
+    Transport::open(folder, configured).unwrap()
+}
+
+fn accepted(transport: &Transport) -> [bool; 2] {
+    let root = transport.root().credential();
+    ["old-secret", "new-secret"].map(|secret| root.has_secret(|it| it == secret))
+}
+
+#[test]
+fn a_password_is_accepted_only_as_the_policy_says_and_survives_restarts() {
+    let (folder, keyring) = (tempfile::tempdir().unwrap(), Keyring::default());
+    let start = || started_with(folder.path(), "old-secret", false);
+    let (id, origin) = (random_id(), None);
+    let credentials = RootCredentials::new("root".to_owned(), "new-secret".to_owned()).unwrap();
+    let change = PasswordChange {
+        id: id.clone(),
+        origin,
+    };
+    let first = Policy::default().set_password(change, false).unwrap();
+    assert!(start().apply(&first, &keyring).is_err());
+    start().offer(NamedPassword { id, credentials }).unwrap();
+    assert_eq!(accepted(&start()), [true, false]);
+    let mut policy = first.clone();
+    for expected in [[true, true], [false, true], [false, true]] {
+        let running = start();
+        running.apply(&policy, &keyring).unwrap();
+        assert_eq!([accepted(&running), accepted(&start())], [expected; 2]);
+        policy = policy.advance();
+    }
+    // Neither a restored backup nor a node's file brings the old one back.
+    start().apply(&first, &keyring).unwrap();
+    let file = RootCredentials::from_file(&folder.path().join(CREDENTIALS_FILE)).unwrap();
+    let edited = started_with(folder.path(), "third-secret", false);
+    assert_eq!(
+        (accepted(&edited), file),
+        ([false, true], Some(edited.root_credentials()))
+    );
+    for (configured, used) in [
+        ("old-secret", "new-secret"),
+        ("third-secret", "third-secret"),
+    ] {
+        let embedded = started_with(folder.path(), configured, true);
+        assert_eq!(embedded.root_credentials().password, used);
+    }
 }

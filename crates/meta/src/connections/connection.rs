@@ -274,6 +274,12 @@ impl Connection {
         Some(self.stream.peer_addr().ok()?.ip().to_canonical())
     }
 
+    /// The address that the client has connected to.
+    pub fn local_ip(&self) -> Option<IpAddr> {
+        let address = enfilade_net::socket(&self.stream)?.local_addr().ok()?;
+        Some(address.ip().to_canonical())
+    }
+
     /// Waits for the next byte without consuming it. `None` at the end of the stream.
     pub(super) async fn peek(&mut self) -> io::Result<Option<u8>> {
         let mut byte = [0];

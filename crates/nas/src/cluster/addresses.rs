@@ -23,6 +23,9 @@ pub(crate) struct Addresses {
     processes: Vec<Ports>,
     #[serde(default, skip_serializing)]
     silent: Vec<String>,
+    /// The cluster's certificate authorities; empty if they are not known.
+    #[serde(default, skip_serializing)]
+    pub(crate) authorities: String,
 }
 
 fn host_of(url: &str) -> Option<String> {
@@ -37,23 +40,33 @@ fn is_local(host: &str) -> bool {
 
 impl Addresses {
     /// A newer list. The processes that did not respond to that keep their addresses.
-    pub(crate) fn updated(&self, Self { processes, silent }: Self) -> Self {
-        let kept = self.processes.iter();
-        let kept = kept.filter(|old| silent.contains(&old.admin)).cloned();
-        let mut processes: Vec<_> = processes.into_iter().chain(kept).collect();
-        processes.sort();
-        let silent = Vec::new();
-        Self { processes, silent }
+    pub(crate) fn updated(&self, mut newer: Self) -> Self {
+        let silent = std::mem::take(&mut newer.silent);
+        let kept = self
+            .processes
+            .iter()
+            .filter(|old| silent.contains(&old.admin));
+        newer.processes.extend(kept.cloned());
+        newer.processes.sort();
+        newer
     }
 
-    /// The URLs of the admin ports and of the gateways. Each has the scheme of the configured one.
+    /// The URLs of the admin ports and of the gateways. Each has the scheme of the configured one,
+    /// except that plaintext on loopback is no reason for plaintext to other hosts.
     pub(super) fn urls(&self, config: &Config) -> (Vec<String>, Vec<String>) {
         let is_beside_cluster = host_of(&config.admin).is_some_and(|host| is_local(&host));
         let url = |configured: &str, ports: &Ports, address: String| {
             let (scheme, _) = configured.split_once("://")?;
-            let url = format!("{scheme}://{address}");
-            let is_reachable = is_beside_cluster || !is_local(&host_of(&url)?);
-            (is_reachable && (ports.tls || scheme != "https")).then_some(url)
+            let is_remote = !is_local(&host_of(&address)?);
+            let leaves_loopback = is_remote && is_local(&host_of(configured)?);
+            let has_trust = !config.authorities.is_empty();
+            let scheme = if leaves_loopback && has_trust {
+                "https"
+            } else {
+                scheme
+            };
+            let is_usable = (is_beside_cluster || is_remote) && (ports.tls || scheme != "https");
+            is_usable.then(|| format!("{scheme}://{address}"))
         };
         let admin = |ports: &Ports| url(&config.admin, ports, ports.admin.clone());
         let gateway = |ports: &Ports| {
@@ -88,6 +101,21 @@ mod tests {
         };
         let (admins, gateways) = addresses.urls(&config);
         [admins, gateways].concat().join(" ")
+    }
+
+    #[test]
+    fn a_volume_on_a_node_reaches_the_other_nodes_over_tls() {
+        let config = Config {
+            admin: "http://127.0.0.1:1".to_owned(),
+            s3: "http://127.0.0.1:2".to_owned(),
+            discovery: Discovery::All,
+            authorities: "PEM".to_owned(),
+            ..crate::model::config()
+        };
+        let list = json!({"processes": [{"admin": "b:1", "s3": "0.0.0.0:2", "tls": true}]});
+        let list: Addresses = serde_json::from_value(list).unwrap();
+        let (admins, gateways) = list.urls(&config);
+        assert_eq!([admins, gateways], [["https://b:1"], ["https://b:2"]]);
     }
 
     #[test]

@@ -7,8 +7,9 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result, anyhow};
+use anyhow::{Result, anyhow};
 use bytes::Bytes;
+use enfilade_crypto::tls::client;
 use enfilade_net::Backoff;
 use enfilade_remote::RemoteFailure;
 use enfilade_remote::s3::{Cursor, Page, S3Client};
@@ -41,8 +42,8 @@ pub trait AdminApi: Send + Sync {
     fn epoch(&self) -> BoxFuture<'_, Reply<Option<u32>>>;
 }
 
-/// Creates the client of the admin port at a URL.
-pub type OpenAdmin = Box<dyn Fn(&str) -> Result<Arc<dyn AdminApi>> + Send + Sync>;
+/// Creates the client of the admin port at a URL, which trusts the certificates in a PEM text.
+pub type OpenAdmin = Box<dyn Fn(&str, &str) -> Result<Arc<dyn AdminApi>> + Send + Sync>;
 
 /// The time at which a transfer last advanced. The downloads of one file share it.
 pub(crate) struct Progress(Mutex<Instant>);
@@ -86,6 +87,15 @@ impl<T: Clone> Pool<T> {
         for url in urls {
             if members.iter().all(|(known, _)| known != url) {
                 members.extend(open(url).ok().map(|client| (url.clone(), client)));
+            }
+        }
+    }
+
+    /// Replaces every client. Requests in flight finish with the previous one.
+    fn reopen(&self, open: impl Fn(&str) -> Result<T>) {
+        for (url, client) in self.members.lock().iter_mut() {
+            if let Ok(new) = open(url) {
+                *client = new;
             }
         }
     }
@@ -167,15 +177,17 @@ impl Retry {
 
 /// The clients of a volume's cluster.
 pub struct Routes {
-    config: Config,
-    ca_pem: Option<String>,
+    /// With the authorities that were learnt last.
+    config: Mutex<Config>,
+    /// The certificates in the configured file.
+    ca_pem: String,
     open_admin: OpenAdmin,
     gateways: Pool<S3Client>,
     admins: Pool<Arc<dyn AdminApi>>,
     pub(crate) runtime: Handle,
 }
 
-fn open_gateway(config: &Config, ca_pem: Option<&String>, url: &str) -> Result<S3Client> {
+fn open_gateway(config: &Config, ca_pem: &str, url: &str) -> Result<S3Client> {
     let credentials = Credentials::Keys {
         access_key: config.access_key.clone(),
         secret_key: config.secret_key.clone(),
@@ -186,7 +198,7 @@ fn open_gateway(config: &Config, ca_pem: Option<&String>, url: &str) -> Result<S
         location: Location::S3 { bucket, prefix },
         endpoint: Some(url.to_owned()),
         region: None,
-        ca_pem: ca_pem.filter(|_| url.starts_with("https")).cloned(),
+        ca_pem: (url.starts_with("https") && !ca_pem.is_empty()).then(|| ca_pem.to_owned()),
     };
     Ok(S3Client::open(&endpoint, &credentials)?.without_retries())
 }
@@ -194,17 +206,21 @@ fn open_gateway(config: &Config, ca_pem: Option<&String>, url: &str) -> Result<S
 impl Routes {
     /// Creates the clients, without a request. It must be called within the async runtime.
     pub fn new(config: &Config, open_admin: OpenAdmin, deadline: Duration) -> Result<Arc<Self>> {
-        let read = |path| std::fs::read_to_string(path).context(format!("cannot read {path:?}"));
-        let ca_file = config
-            .ca_cert
-            .as_ref()
-            .filter(|_| config.s3.starts_with("https"));
-        let ca_pem = ca_file.map(read).transpose()?;
-        let gateway = open_gateway(config, ca_pem.as_ref(), &config.s3)?;
+        let is_https = [&config.s3, &config.admin]
+            .iter()
+            .any(|it| it.starts_with("https"));
+        let ca_file = config.ca_cert.as_deref().filter(|_| is_https);
+        let ca_pem = ca_file.map(client::read).transpose()?.unwrap_or_default();
+        let trusted = ca_pem.clone() + &config.authorities;
+        let gateway = open_gateway(config, &trusted, &config.s3)?;
         Ok(Arc::new(Self {
             gateways: Pool::new(&config.s3, gateway, deadline),
-            admins: Pool::new(&config.admin, open_admin(&config.admin)?, deadline),
-            config: config.clone(),
+            admins: Pool::new(
+                &config.admin,
+                open_admin(&config.admin, &trusted)?,
+                deadline,
+            ),
+            config: Mutex::new(config.clone()),
             runtime: Handle::current(),
             ca_pem,
             open_admin,
@@ -213,12 +229,21 @@ impl Routes {
 
     /// Uses these addresses beside the configured ones.
     pub(crate) fn learn(&self, addresses: &Addresses) {
-        let config = &self.config;
-        let _runtime = self.runtime.enter();
-        let (admins, gateways) = addresses.urls(config);
-        self.admins.learn(&config.admin, &admins, &self.open_admin);
-        let open = |url: &str| open_gateway(config, self.ca_pem.as_ref(), url);
-        self.gateways.learn(&config.s3, &gateways, open);
+        let (mut config, _runtime) = (self.config.lock(), self.runtime.enter());
+        let is_new = ![&config.authorities, ""].contains(&addresses.authorities.as_str());
+        if is_new {
+            config.authorities.clone_from(&addresses.authorities);
+        }
+        let trusted = self.ca_pem.clone() + &config.authorities;
+        let admin = |url: &str| (self.open_admin)(url, &trusted);
+        let gateway = |url: &str| open_gateway(&config, &trusted, url);
+        if is_new {
+            self.admins.reopen(admin);
+            self.gateways.reopen(gateway);
+        }
+        let (admins, gateways) = addresses.urls(&config);
+        self.admins.learn(&config.admin, &admins, admin);
+        self.gateways.learn(&config.s3, &gateways, gateway);
     }
 
     /// Passes a range of a version to `take`, and resumes a download that breaks off.

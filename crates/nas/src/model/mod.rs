@@ -60,6 +60,7 @@ pub(crate) fn config() -> Config {
         admin: String::new(),
         discovery: Discovery::Off,
         ca_cert: None,
+        authorities: String::new(),
         user: String::new(),
         access_key: String::new(),
         secret_key: String::new(),

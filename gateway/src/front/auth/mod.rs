@@ -15,6 +15,8 @@ mod signing_key;
 mod v2;
 mod v4;
 
+use std::cell::Cell;
+
 use enfilade_iam::Caller;
 use http::header::AUTHORIZATION;
 use s3s::{S3Error, S3ErrorCode, S3Result};
@@ -85,6 +87,26 @@ pub(crate) fn verify(
     Ok((Some(signed), payload))
 }
 
+/// Verifies a signature, and after a mismatch again with the key's next secret, if it has one.
+pub(crate) fn with_either_secret<T>(
+    resolve: Resolver<'_>,
+    verify: impl Fn(Resolver<'_>) -> S3Result<T>,
+) -> S3Result<T> {
+    let next = Cell::new(None);
+    let outcome = verify(&|key, token| {
+        let found = resolve(key, token)?;
+        let secret = found.next_secret_key.clone();
+        next.set(secret.map(|secret| Credential::new(found.caller.clone(), secret)));
+        Ok(found)
+    });
+    match (next.take(), &outcome) {
+        (Some(next), Err(error)) if *error.code() == S3ErrorCode::SignatureDoesNotMatch => {
+            verify(&|_, _| Ok(next.clone()))
+        }
+        _ => outcome,
+    }
+}
+
 /// [`verify`] against the cluster's identities.
 ///
 /// # Errors
@@ -95,7 +117,8 @@ pub(crate) async fn authenticate(
 ) -> S3Result<(Option<Signed>, Payload)> {
     let attempt = || {
         let now = now(backend);
-        verify(head, now, &|key, token| resolve(backend, key, token, now))
+        let resolve = |key: &str, token: Option<&str>| resolve(backend, key, token, now);
+        with_either_secret(&resolve, |resolve| verify(head, now, resolve))
     };
     let mut outcome = attempt();
     if matches!(&outcome, Err(error) if *error.code() == S3ErrorCode::ServiceUnavailable) {
@@ -175,7 +198,7 @@ type Keys<'a> = &'a dyn Fn(&str) -> S3Result<Credential>;
 
 fn resolve(backend: &Backend, key: &str, token: Option<&str>, now: i64) -> S3Result<Credential> {
     // The root user's key is a setting of the gateway, not part of the view.
-    if key != backend.settings.access_key || token.is_some() {
+    if !backend.settings.root.has(key) || token.is_some() {
         backend.view.fresh().map_err(errors::stale_view)?;
     }
     let documents = backend.view.documents();

@@ -80,10 +80,11 @@ pub(crate) async fn serve(
     fresh.map_err(errors::stale_view)?;
     let documents = backend.view.documents();
     let now = i64::try_from(clock.wall_ms() / 1000).unwrap_or_default();
-    let signer = signature::verify(&fields, |key, token| {
+    let resolve = |key: &str, token: Option<&str>| {
         head.claim(key);
         Ok(backend.identities.resolve(&documents, key, token, now)?)
-    });
+    };
+    let signer = auth::with_either_secret(&resolve, |resolve| signature::verify(&fields, resolve));
     let code = signer.as_ref().err().map(|error| error.code().as_str());
     auth::pace(backend, &head, code).await?;
     let signer = signer?;

@@ -11,7 +11,7 @@ use s3s::S3Result;
 use crate::front::auth::{self, Payload};
 use crate::front::form::parser::{Fields, Form};
 use crate::front::form::policy::PostPolicy;
-use crate::front::request::{Head, Hosts, Operation};
+use crate::front::request::{Head, Operation};
 use crate::store::identity::Credential;
 use crate::store::tier::format::{Component, CopyName, crc64};
 use crate::store::tier::pack::{Part, TABLE_LEN, member};
@@ -146,6 +146,7 @@ fn resolve(_access_key: &str, _token: Option<&str>) -> S3Result<Credential> {
     Ok(Credential {
         caller: Caller::root(),
         secret_key: "secret".into(),
+        next_secret_key: None,
     })
 }
 
@@ -195,7 +196,7 @@ fn parse_request(input: &[u8]) -> Option<(Head, &[u8])> {
         request = request.header(&line[..colon], &line[colon + 1..]);
     }
     let (parts, ()) = request.body(()).ok()?.into_parts();
-    let head = Head::parse(parts, &Hosts::new(&["s3.test".to_owned()]));
+    let head = Head::parse(parts, Some("s3.test"));
     Some((head.ok()?, &input[end + 2..]))
 }
 

@@ -1,26 +1,10 @@
 //! Virtual-hosted requests: `bucket.domain`. A request to any other host is path-style.
 
-/// The domains under which buckets are hosts.
-pub(crate) struct Hosts {
-    domains: Vec<String>,
-}
-
-impl Hosts {
-    /// Domains with or without a port, in any case.
-    pub(crate) fn new(domains: &[String]) -> Self {
-        let domains = domains.iter();
-        let domains = domains
-            .map(|domain| without_port(domain).to_ascii_lowercase())
-            .collect();
-        Self { domains }
-    }
-
-    /// The bucket that a `Host` header names.
-    pub(crate) fn bucket(&self, host: &str) -> Option<String> {
-        let name = without_port(host).to_ascii_lowercase();
-        let bucket = |domain: &String| name.strip_suffix(domain.as_str())?.strip_suffix('.');
-        self.domains.iter().find_map(bucket).map(str::to_owned)
-    }
+/// The bucket that a `Host` header names. Both may have a port, and be in any case.
+pub(super) fn bucket(host: &str, domain: &str) -> Option<String> {
+    let [name, domain] = [host, domain].map(|it| without_port(it).to_ascii_lowercase());
+    let bucket = name.strip_suffix(&domain)?.strip_suffix('.')?;
+    Some(bucket.to_owned())
 }
 
 fn without_port(host: &str) -> &str {
@@ -36,7 +20,7 @@ mod tests {
 
     #[test]
     fn only_hosts_under_a_domain_name_buckets() {
-        let hosts = Hosts::new(&["s3.Example.com:9000".to_owned(), "local".to_owned()]);
+        let find = |host| bucket(host, "s3.Example.com:9000").or(bucket(host, "local"));
         for (host, bucket) in [
             ("photos.s3.example.com:9000", Some("photos")),
             ("my.photos.S3.EXAMPLE.com", Some("my.photos")),
@@ -45,7 +29,7 @@ mod tests {
             ("other.org", None),
             ("a.local", Some("a")),
         ] {
-            assert_eq!(hosts.bucket(host).as_deref(), bucket, "{host}");
+            assert_eq!(find(host).as_deref(), bucket, "{host}");
         }
     }
 }

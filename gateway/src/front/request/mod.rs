@@ -37,7 +37,6 @@ use crate::store::Waiter;
 use crate::store::qos::Pass;
 
 pub(crate) use context::RequestContext;
-pub(crate) use host::Hosts;
 pub use ignored::IgnoredHeader;
 pub(crate) use operation::{BodyKind, Flag, Operation, Selector};
 
@@ -103,7 +102,7 @@ impl Head {
     ///
     /// # Errors
     /// 400 for an invalid path, bucket name or key.
-    pub(crate) fn parse(parts: Parts, hosts: &Hosts) -> S3Result<Self> {
+    pub(crate) fn parse(parts: Parts, domain: Option<&str>) -> S3Result<Self> {
         let Parts {
             method,
             uri,
@@ -119,7 +118,7 @@ impl Head {
             headers.insert(HOST, host);
         }
         let host = headers.get(HOST).and_then(|host| host.to_str().ok());
-        let host_bucket = host.and_then(|host| hosts.bucket(host));
+        let host_bucket = host.and_then(|host| host::bucket(host, domain?));
         let path = uri::decode_path(uri.path()).ok_or_else(invalid_uri)?;
         let s3_path = match s3s::path::parse_virtual_hosted_style(host_bucket.as_deref(), &path) {
             Ok(s3_path) => s3_path,

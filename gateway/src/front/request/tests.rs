@@ -6,7 +6,7 @@ const DECISIONS: &str = include_str!("decisions.txt");
 
 fn head_of(request: http::request::Builder) -> S3Result<Head> {
     let parts = request.body(()).unwrap().into_parts().0;
-    Head::parse(parts, &Hosts::new(&["s3.test".to_owned()]))
+    Head::parse(parts, Some("s3.test"))
 }
 
 /// The operation that serves `METHOD TARGET` with a header, and whether its handler gets that.

@@ -160,8 +160,8 @@ mod tests {
     use http::Request;
 
     use super::*;
+    use crate::front::request::Head;
     use crate::front::request::budget::Budget;
-    use crate::front::request::{Head, Hosts};
 
     #[test]
     fn cdata_and_character_references_become_text() {
@@ -194,7 +194,7 @@ mod tests {
             .body(())
             .unwrap()
             .into_parts();
-        let operation = Operation::of(&Head::parse(parts, &Hosts::new(&[])).unwrap()).unwrap();
+        let operation = Operation::of(&Head::parse(parts, None).unwrap()).unwrap();
         let body = stream::repeat(()).then(|()| async {
             tokio::time::sleep(Duration::from_secs(1)).await;
             Ok(Bytes::from_static(b" "))

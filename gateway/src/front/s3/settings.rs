@@ -2,22 +2,18 @@
 
 use std::time::Duration;
 
-use crate::front::proxy::TrustedProxy;
+use crate::front::ingress::Ingress;
 use crate::front::s3::body::BodyTimes;
+use crate::store::root_user::RootUser;
 
 /// Settings of the S3 API.
-#[derive(Clone)]
+#[derive(Debug, Clone)]
 pub struct S3Settings {
-    /// The access key of the root user; also the owner of all buckets.
-    pub access_key: String,
-    /// The secret key of the root user.
-    pub secret_key: String,
+    pub root: RootUser,
     /// The region reported to clients. Signatures may use any region.
     pub region: String,
-    /// Domains under which buckets are hosts (`bucket.domain`); path-style always works.
-    pub domains: Vec<String>,
-    /// The proxies whose forwarding headers name the client.
-    pub trusted_proxies: Vec<TrustedProxy>,
+    /// The certificates, and the rules for plaintext, proxies and host names.
+    pub ingress: Ingress,
     /// Timeouts for request and response bodies.
     pub body: BodyTimes,
     /// The timeout for receiving request headers.
@@ -32,13 +28,11 @@ pub struct S3Settings {
 
 impl S3Settings {
     /// Default settings with these root credentials.
-    pub fn new(access_key: impl Into<String>, secret_key: impl Into<String>) -> Self {
+    pub fn new(root: RootUser) -> Self {
         Self {
-            access_key: access_key.into(),
-            secret_key: secret_key.into(),
+            root,
             region: "us-east-1".to_owned(),
-            domains: Vec::new(),
-            trusted_proxies: Vec::new(),
+            ingress: Ingress::default(),
             body: BodyTimes {
                 idle: Duration::from_secs(60),
                 whole: Duration::from_secs(12 * 3600),
@@ -51,15 +45,5 @@ impl S3Settings {
             drain_time: Duration::from_secs(5),
             deletes_in_flight: 32,
         }
-    }
-}
-
-impl std::fmt::Debug for S3Settings {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("S3Settings")
-            .field("access_key", &self.access_key)
-            .field("region", &self.region)
-            .field("domains", &self.domains)
-            .finish_non_exhaustive()
     }
 }

@@ -8,7 +8,7 @@ use s3s::HttpResponse;
 use s3s::dto::CopySource;
 
 use crate::front::auth::claimed_key;
-use crate::front::request::{Head, Hosts};
+use crate::front::request::Head;
 use crate::front::service::notes::error_code;
 use crate::store::text::iso8601;
 
@@ -43,7 +43,7 @@ impl Subject {
     }
 
     /// Adds the fields for the code of an error document.
-    pub(super) fn describe(self, response: &mut HttpResponse, hosts: &Hosts, now_ms: u64) {
+    pub(super) fn describe(self, response: &mut HttpResponse, domain: Option<&str>, now_ms: u64) {
         let (mut parts, ()) = Request::new(()).into_parts();
         (parts.method, parts.uri) = (self.method, self.uri);
         let headers = HEADERS.iter().cloned().zip(*self.headers);
@@ -51,7 +51,7 @@ impl Subject {
         let body = response.body().bytes().unwrap_or_default();
         let start = body.strip_suffix(b"</Error>");
         let (Some(start), Some(code), Ok(head)) =
-            (start, error_code(&body), Head::parse(parts, hosts))
+            (start, error_code(&body), Head::parse(parts, domain))
         else {
             return;
         };

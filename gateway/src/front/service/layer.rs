@@ -19,11 +19,11 @@ use s3s::service::{S3Service, S3ServiceBuilder};
 use s3s::{HttpError, HttpRequest, HttpResponse, S3Error, S3ErrorCode, S3Result};
 use tokio::sync::Semaphore;
 
-use crate::front::access::{AccessObserver, Trail};
+use crate::front::access::{AccessObserver, AccessRecord, Trail};
 use crate::front::auth::{authenticate, claimed_key, signature_required};
 use crate::front::form;
 use crate::front::request::budget::{Budget, Reservation};
-use crate::front::request::{BodyKind, Flag, Head, Hosts, Operation, RequestContext, xml};
+use crate::front::request::{BodyKind, Flag, Head, Operation, RequestContext, xml};
 use crate::front::response::{Lease, estimate};
 use crate::front::s3::body::announced_len;
 use crate::front::s3::object::resolve_plus;
@@ -50,7 +50,6 @@ struct Shared {
     s3: S3Service,
     sts: Sts,
     backend: Backend,
-    hosts: Hosts,
     xml_budget: Budget,
     /// Separate, so that an anonymous body cannot evict a user's.
     anonymous_xml_budget: Budget,
@@ -85,7 +84,6 @@ impl Layer {
             s3: s3_service(backend),
             sts: Sts::new(),
             backend: backend.clone(),
-            hosts: Hosts::new(&settings.domains),
             xml_budget: Budget::new(xml::BUDGET),
             anonymous_xml_budget: Budget::new(xml::BUDGET / ANONYMOUS_SHARE),
             anonymous_requests: Arc::new(Semaphore::new(anonymous_max)),
@@ -147,8 +145,17 @@ impl Layer {
         exchange.trail.note(|record| {
             record.status = Some(response.status().as_u16());
             record.error = Some(code.to_owned());
+            self.look_up_claim(record);
         });
         identify(response.headers_mut(), &id);
+    }
+
+    /// Notes whether the key of an unverified request exists. Any other may be a misplaced secret.
+    fn look_up_claim(&self, record: &mut AccessRecord) {
+        if let (None, Some(key)) = (&record.caller, &record.access_key) {
+            let backend = &self.0.backend;
+            record.is_key_known = backend.identities.knows(&backend.view.documents(), key);
+        }
     }
 
     /// Serves one request.
@@ -220,7 +227,10 @@ impl Layer {
         trail: &Trail,
     ) -> Result<HttpResponse, HttpError> {
         complete(&mut response, id);
-        trail.note(|record| notes::result(record, &response));
+        trail.note(|record| {
+            notes::result(record, &response);
+            self.look_up_claim(record);
+        });
         let Some(bytes) = response.body().bytes() else {
             return Ok(response);
         };
@@ -234,7 +244,8 @@ impl Layer {
     fn describe_error(&self, subject: Option<Subject>, response: &mut HttpResponse) {
         if let Some(subject) = subject.filter(|_| is_error(response)) {
             let now_ms = self.0.backend.env.clock.wall_ms();
-            subject.describe(response, &self.0.hosts, now_ms);
+            let rules = self.0.backend.settings.ingress.rules();
+            subject.describe(response, rules.domain.as_deref(), now_ms);
         }
     }
 
@@ -246,7 +257,7 @@ impl Layer {
             body: RequestBody::new(body, exchange.arrival.clone(), idle),
             client: parts.extensions.get().copied().unwrap_or_default(),
             call: parts.extensions.remove(),
-            head: Head::parse(parts, &self.0.hosts)?,
+            head: Head::parse(parts, settings.ingress.rules().domain.as_deref())?,
         };
         let head = &mut request.head;
         head.trail = exchange.trail.clone();
@@ -289,6 +300,14 @@ impl Layer {
                 Box::pin(self.0.sts.serve(backend, head, body.boxed(), client, call)).await
             }
             Some("v20180820") if head.headers.contains_key("x-amz-account-id") => refuse_control(),
+            Some("minio") if is_minio_admin(backend, head) => {
+                let advice = "Use the enfilade command instead of mc admin";
+                return Err(errors::unsupported(
+                    "A request",
+                    "MinIO's admin API",
+                    advice,
+                ));
+            }
             Some(bucket) if head.method == Method::OPTIONS => {
                 exchange.operation = Some("Preflight");
                 Box::pin(cors::preflight(backend, bucket, &head.headers)).await?
@@ -459,6 +478,12 @@ impl PreparedRequest {
         }
         response
     }
+}
+
+/// Whether a request for the bucket `minio` is from `mc admin`. A bucket of that name prevails.
+fn is_minio_admin(backend: &Backend, head: &Head) -> bool {
+    head.key().is_some_and(|key| key.starts_with("admin/v"))
+        && !backend.view.root().buckets.contains_key("minio")
 }
 
 /// Answers a request to S3 Control with the code on which Terraform uses the S3 API instead.

@@ -19,7 +19,6 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use enfilade_crypto::keyring::Keyring;
-use enfilade_crypto::tls::server::ServerTls;
 use enfilade_meta::api::MetadataClient;
 use enfilade_meta::connections::Acceptor;
 use enfilade_meta::descriptors::Port;
@@ -47,6 +46,7 @@ use crate::store::kms::Kms;
 use crate::store::qos::Qos;
 use crate::store::quota::Enforcer;
 use crate::store::remotes::Remotes;
+use crate::store::root_user::RootUser;
 use crate::store::tier::transfers::Transfers;
 use crate::tasks::registry;
 pub(crate) use alive::LateStatus;
@@ -68,9 +68,9 @@ pub struct GatewaySettings {
 
 impl GatewaySettings {
     /// Default settings with these root credentials.
-    pub fn new(access_key: impl Into<String>, secret_key: impl Into<String>) -> Self {
+    pub fn new(root: RootUser) -> Self {
         Self {
-            s3: S3Settings::new(access_key, secret_key),
+            s3: S3Settings::new(root),
             path: PathSettings::default(),
             view: ViewSettings::default(),
         }
@@ -83,9 +83,6 @@ pub enum GatewayError {
     /// Metric registration failed because two gateways share a registry.
     #[error("failed to register the gateway's metrics")]
     Metrics(#[from] prometheus::Error),
-    /// A secret or access key is too short to protect anything.
-    #[error("the access key needs at least 3 characters and the secret key at least 8")]
-    Credentials,
 }
 
 /// The client of a request, as a request extension: its connection, or a trusted proxy's word.
@@ -123,7 +120,7 @@ impl Gateway {
     /// Creates a gateway with an empty keyring; see [`Gateway::with_keys`].
     ///
     /// # Errors
-    /// When the credentials are too short, or the registry already holds a gateway's metrics.
+    /// When the registry already holds a gateway's metrics.
     pub fn new(
         settings: GatewaySettings,
         env: Env,
@@ -181,9 +178,6 @@ impl Gateway {
         kms: Kms,
     ) -> Result<Self, GatewayError> {
         let s3 = settings.s3;
-        if s3.access_key.len() < 3 || s3.secret_key.len() < 8 {
-            return Err(GatewayError::Credentials);
-        }
         let metrics = Metrics::new(registry)?;
         let view = View::start(settings.view, env.clone(), Arc::clone(&metadata));
         let selects = Arc::new(Selects::new(&settings.path, registry)?);
@@ -197,8 +191,7 @@ impl Gateway {
             Arc::clone(&view),
         );
         path.metrics().register(registry)?;
-        let (access_key, secret_key) = (s3.access_key.as_str(), s3.secret_key.as_str());
-        let identities = Identities::new(access_key, secret_key, kms.keyring().clone());
+        let identities = Identities::new(s3.root.clone(), kms.keyring().clone());
         let remotes = Remotes::new(
             env.clone(),
             Arc::clone(&view),
@@ -327,17 +320,14 @@ impl Gateway {
     /// Serves until `shutdown` completes, then stops accepting connections and gives in-flight
     /// requests [`S3Settings::drain_time`] to finish.
     pub async fn serve(&self, listener: impl Into<Listener>, shutdown: impl Future<Output = ()>) {
-        self.serve_with(listener.into(), None, shutdown).await;
-    }
-
-    /// Like [`Gateway::serve`], but over TLS only. A plaintext request gets an error that says so.
-    pub async fn serve_tls(
-        &self,
-        listener: impl Into<Listener>,
-        tls: ServerTls,
-        shutdown: impl Future<Output = ()>,
-    ) {
-        self.serve_with(listener.into(), Some(tls), shutdown).await;
+        let stop = CancellationToken::new();
+        let mut serving = self.accept(listener.into(), stop.clone());
+        tokio::select! {
+            biased;
+            () = shutdown => stop.cancel(),
+            () = &mut serving => return,
+        }
+        serving.await;
     }
 
     /// Serves HTTP/1.1 on an in-memory connection until it closes, for a client that reached
@@ -352,36 +342,15 @@ impl Gateway {
         server::serve_local(self.layer.clone(), stream, Client::new(peer, secure))
     }
 
-    async fn serve_with(
-        &self,
-        listener: Listener,
-        tls: Option<ServerTls>,
-        shutdown: impl Future<Output = ()>,
-    ) {
-        let stop = CancellationToken::new();
-        let mut serving = self.accept(listener, tls, stop.clone());
-        tokio::select! {
-            biased;
-            () = shutdown => stop.cancel(),
-            () = &mut serving => return,
-        }
-        serving.await;
-    }
-
     /// Neither generic nor `async`, so that the server is compiled here and not in each caller.
-    fn accept(
-        &self,
-        listener: Listener,
-        tls: Option<ServerTls>,
-        stop: CancellationToken,
-    ) -> BoxFuture<'_, ()> {
+    fn accept(&self, listener: Listener, stop: CancellationToken) -> BoxFuture<'_, ()> {
         let settings = &self.backend.settings;
         let (max, clock) = (
             settings.connections_max,
             Arc::clone(&self.backend.env.clock),
         );
         let acceptor = Acceptor::new(listener, Port::S3, max, settings.head_time, clock);
-        let server = Server::new(self.layer.clone(), settings, tls);
+        let server = Server::new(self.layer.clone(), settings);
         let handler = move |connection, watcher| {
             let (server, open) = (server.clone(), self.metrics.connection());
             async move {

@@ -3,12 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use enfilade_crypto::tls::server::ServerTls;
 use enfilade_meta::connections::{Activity, Connection, Stream};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use http::header::{CONNECTION, CONTENT_TYPE, HeaderValue};
-use http::{Request, Response, StatusCode, Version};
+use http::{HeaderMap, Request, Response, StatusCode, Version};
 use http_body_util::{BodyExt, Either, Full};
 use hyper::body::{Body, Incoming};
 use hyper::service::service_fn;
@@ -19,7 +18,7 @@ use s3s::StdError;
 use tokio::io::DuplexStream;
 use tokio::sync::Semaphore;
 
-use crate::front::proxy;
+use crate::front::ingress::Exposure;
 use crate::front::s3::S3Settings;
 use crate::front::service::batch::{Batch, BatchedBody};
 use crate::front::service::layer::Layer;
@@ -45,10 +44,8 @@ const WINDOW_BYTES: u32 = 256 << 10;
 /// How often a silent HTTP/2 connection is pinged, and how long it has to respond.
 const PING: Duration = Duration::from_secs(30);
 
-/// The response to a plaintext request on a TLS port.
-const HTTPS_REQUIRED: &str = "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<Error>\
-    <Code>InvalidRequest</Code>\
-    <Message>This port accepts only HTTPS. Use an https:// endpoint.</Message></Error>";
+/// The message for a plaintext request to a port that has a certificate of its own.
+const HTTPS_ONLY: &str = "This port accepts only HTTPS. Use an https:// endpoint.";
 
 /// Serves HTTP/1.1 on an in-memory connection, as if `client` had opened it. Closing the connection
 /// cancels its request (PROTOCOLS 2).
@@ -80,11 +77,10 @@ pub(super) struct Server {
     http: Arc<auto::Builder<TokioExecutor>>,
     /// HTTP/2 requests in flight, which the connection limit alone would not bound.
     streams: Arc<Semaphore>,
-    tls: Option<ServerTls>,
 }
 
 impl Server {
-    pub(super) fn new(layer: Layer, settings: &S3Settings, tls: Option<ServerTls>) -> Self {
+    pub(super) fn new(layer: Layer, settings: &S3Settings) -> Self {
         let mut http = auto::Builder::new(TokioExecutor::new());
         http.http1()
             .timer(TokioTimer::new())
@@ -107,19 +103,15 @@ impl Server {
             layer,
             http: Arc::new(http),
             streams: Arc::new(Semaphore::new(streams)),
-            tls,
         }
     }
 
     /// Serves a connection until it closes.
     pub(super) async fn serve(self, connection: Connection, watcher: Watcher) {
         let (http, activity) = (Arc::clone(&self.http), connection.activity());
-        let peer = connection.peer_ip();
-        let accepted = match &self.tls {
-            Some(tls) => Stream::accept(connection, |_| Some(tls.config())).await,
-            None => Ok(Stream::Plain(connection)),
-        };
-        let connection = match accepted {
+        let (peer, local) = (connection.peer_ip(), connection.local_ip());
+        let tls = self.layer.backend().settings.ingress.tls();
+        let connection = match Stream::accept(connection, |name| tls.config(name, local)).await {
             Ok(stream) => stream,
             Err(error) => return tracing::debug!(?peer, %error, "S3 handshake failed"),
         };
@@ -161,6 +153,21 @@ impl Server {
         }))
     }
 
+    /// Why a request is refused for its lack of TLS. `client` may be behind a proxy.
+    fn refusal(&self, connection: Client, client: Client, headers: &HeaderMap) -> Option<String> {
+        let backend = self.layer.backend();
+        let ingress = &backend.settings.ingress;
+        if !connection.secure && ingress.is_s3_https_only() {
+            return Some(HTTPS_ONLY.to_owned());
+        }
+        if client.secure {
+            return None;
+        }
+        let now_ms = || backend.env.clock.wall_ms();
+        let admitted = ingress.admit((client.peer, Exposure::S3), headers, now_ms);
+        admitted.err().map(|refusal| refusal.to_string())
+    }
+
     async fn answer(
         self,
         mut request: Request<Incoming>,
@@ -170,12 +177,16 @@ impl Server {
         Response<impl Body<Data = bytes::Bytes, Error = StdError> + Unpin + use<>>,
         s3s::HttpError,
     > {
-        let proxies = &self.layer.backend().settings.trusted_proxies;
-        let behind = proxy::forwarded(proxies, (client.peer, client.secure), request.headers());
-        let behind = behind.map(|(peer, secure)| Client::new(peer, secure));
-        request.extensions_mut().insert(behind.unwrap_or(client));
-        if self.tls.is_some() && !client.secure {
-            let mut response = Response::new(Either::Left(Full::from(HTTPS_REQUIRED)));
+        let ingress = &self.layer.backend().settings.ingress;
+        let behind = ingress.forwarded((client.peer, client.secure), request.headers());
+        let behind = behind.map_or(client, |(peer, secure)| Client::new(peer, secure));
+        request.extensions_mut().insert(behind);
+        if let Some(message) = self.refusal(client, behind, request.headers()) {
+            let body = format!(
+                "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<Error><Code>InvalidRequest</Code>\
+                 <Message>{message}</Message></Error>"
+            );
+            let mut response = Response::new(Either::Left(Full::from(body)));
             *response.status_mut() = StatusCode::BAD_REQUEST;
             let headers = response.headers_mut();
             headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/xml"));

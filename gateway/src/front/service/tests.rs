@@ -26,10 +26,11 @@ use self::client::{ACCESS_KEY, Answer, Call, Client, SECRET_KEY, call};
 use super::{Gateway, GatewaySettings};
 use crate::front::auth::{Payload, Signed};
 use crate::front::request::{
-    BodyKind, Extras, Flag, Head, Hosts, Operation, RequestContext, Selector, Target,
+    BodyKind, Extras, Flag, Head, Operation, RequestContext, Selector, Target,
 };
 use crate::front::s3::OPERATIONS;
 use crate::store::kms::Kms;
+use crate::store::root_user::RootUser;
 
 const OTHER_ACCOUNT: &str = "111122223333";
 
@@ -54,7 +55,7 @@ impl Fixture {
         };
         let metadata = Arc::new(MemoryMetadata::born(birth, env.clone()));
         let nodes = Arc::new(MemoryNodes::new(cluster, Incarnation::new(1), 6, 1));
-        let settings = GatewaySettings::new(ACCESS_KEY, SECRET_KEY);
+        let settings = GatewaySettings::new(RootUser::new(ACCESS_KEY, SECRET_KEY));
         let (registry, keyring) = (prometheus::Registry::new(), Keyring::ephemeral());
         let kms = Kms::embedded(keyring.clone());
         let gateway = Gateway::with_keys(settings, env, metadata, nodes, &registry, kms).unwrap();
@@ -127,7 +128,7 @@ impl Fixture {
 
     fn head(&self, call: &Call) -> Head {
         let parts: Parts = self.client.signed(call).into_parts().0;
-        Head::parse(parts, &Hosts::new(&[])).unwrap()
+        Head::parse(parts, None).unwrap()
     }
 
     /// The context in which the service admits the root user to an operation on `bucket`.

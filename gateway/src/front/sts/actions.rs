@@ -15,7 +15,7 @@ use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
 use crate::front::access::{KEY_LEN_MAX, bounded};
-use crate::front::auth::authenticate_sts;
+use crate::front::auth::{authenticate_sts, with_either_secret};
 use crate::front::request::Head;
 use crate::front::s3::{Backend, errors};
 use crate::front::service::Client;
@@ -175,9 +175,12 @@ impl StsRequest<'_> {
     fn signer(&self) -> Result<Signer, StsError> {
         let (identities, now) = (&self.backend.identities, self.now());
         let (documents, used) = (self.backend.view.documents(), Cell::new(None));
-        let caller = authenticate_sts(self.head, self.body, now, &|key, token| {
+        let resolve = |key: &str, token: Option<&str>| {
             used.set(Some((key.to_owned(), token.map(str::to_owned))));
             Ok(identities.resolve(&documents, key, token, now)?)
+        };
+        let caller = with_either_secret(&resolve, |resolve| {
+            authenticate_sts(self.head, self.body, now, resolve)
         })?;
         let Some((caller, (key, token))) = caller.zip(used.take()) else {
             let unsigned = StsError::new("MissingAuthenticationToken", "A signature is required");

@@ -64,7 +64,7 @@ pub(super) struct Vault {
     is_renewable: AtomicBool,
     faults: Mutex<Faults>,
     env: Env,
-    pub(super) failing: IntGauge,
+    failing: IntGauge,
 }
 
 /// The causes for which the last request and the last renewal failed.
@@ -111,7 +111,7 @@ struct Data {
 }
 
 impl Vault {
-    pub(super) fn new(settings: VaultSettings) -> Self {
+    pub(super) fn new(settings: VaultSettings, failing: IntGauge) -> Self {
         let VaultSettings {
             address,
             mount,
@@ -136,7 +136,7 @@ impl Vault {
             is_renewable: AtomicBool::new(false),
             faults: Mutex::default(),
             env: Env::real(),
-            failing: super::metrics::failing(),
+            failing,
         }
     }
 

@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex};
 use enfilade_crypto::keyring::Keyring;
 use enfilade_gateway::jobs::{self, JobReport, JobRunner, JobSpec};
 use enfilade_gateway::kms::Kms;
+use enfilade_gateway::root_user::RootUser;
 use enfilade_gateway::{Gateway, GatewaySettings};
 use enfilade_iam::{AccessKey, Account, ROOT_ACCOUNT, User, directory, secret_context};
 use enfilade_meta::api::MetadataClient;
@@ -85,7 +86,7 @@ impl Cluster {
             1,
         ));
         furnish(&metadata.inner, &nodes, profile, &env).await;
-        let mut settings = GatewaySettings::new(ACCESS_KEY, SECRET_KEY);
+        let mut settings = GatewaySettings::new(RootUser::new(ACCESS_KEY, SECRET_KEY));
         change(&mut settings);
         let registry = prometheus::Registry::new();
         let (own, theirs) = (metadata.clone(), nodes.clone());
@@ -118,7 +119,7 @@ impl Cluster {
 
     /// Starts another gateway, which runs until the test ends, and returns its client.
     pub(crate) async fn add_gateway(&self) -> Client {
-        let settings = GatewaySettings::new(ACCESS_KEY, SECRET_KEY);
+        let settings = GatewaySettings::new(RootUser::new(ACCESS_KEY, SECRET_KEY));
         let (metadata, nodes) = (self.metadata.clone(), self.nodes.clone());
         let (registry, kms) = (
             prometheus::Registry::new(),

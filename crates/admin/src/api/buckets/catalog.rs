@@ -78,13 +78,21 @@ async fn list(cluster: Cluster) -> Reply<Vec<String>> {
     Ok(Json(facts.view.buckets.keys().cloned().collect()))
 }
 
-async fn access(Param(name): Param<String>, cluster: Cluster) -> Reply<model::BucketAccess> {
+async fn access(
+    Param(name): Param<String>,
+    cluster: Cluster,
+    parts: http::request::Parts,
+) -> Reply<model::BucketAccess> {
     let view = timeout(FACTS_TIMEOUT, cluster.view()).await??;
     let bucket = view.buckets.get(&name).ok_or_else(|| no_bucket(&name))?;
     Ok(Json(model::BucketAccess {
         account: enfilade_gateway::bucket_account(bucket).to_owned(),
         s3: cluster.admin.s3.get().copied(),
-        tls: cluster.admin.transport.certificate().is_some(),
+        tls: cluster
+            .admin
+            .security
+            .ingress
+            .suggests_https(crate::server::Client::of(&parts).secure),
     }))
 }
 

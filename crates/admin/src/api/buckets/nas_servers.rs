@@ -11,6 +11,7 @@ use std::time::Duration;
 use axum::Router;
 use axum::extract::{Path, State};
 use enfilade_gateway::nas::Volume;
+use enfilade_host::security::now;
 use futures::future::try_join_all;
 use http::request::Parts;
 use http::{Method, StatusCode};
@@ -92,7 +93,7 @@ impl Admin {
             ports: NasPorts {
                 admin: self.directory.own_address().unwrap_or_default(),
                 s3: self.s3.get().copied(),
-                tls: self.transport.certificate().is_some(),
+                tls: self.security.ingress.tls().is_available(),
             },
             contact: contact.as_ref().map(|contact| NasContact {
                 age_ms: age_ms(contact.at),
@@ -194,7 +195,12 @@ async fn addresses(
     audit::omit(&parts);
     let (parts, silent) = gather(&cluster.admin, &volume).await?.0;
     let processes = parts.into_iter().map(|part| part.ports).collect();
-    Ok(Json(NasAddresses { processes, silent }))
+    let authorities = cluster.admin.security.settings().trusted_pem(now());
+    Ok(Json(NasAddresses {
+        processes,
+        silent,
+        authorities,
+    }))
 }
 
 /// The epoch in which a volume is attached to a bucket; `null` if it is not.

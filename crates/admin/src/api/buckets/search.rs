@@ -4,9 +4,9 @@ use std::sync::{Arc, Weak};
 
 use axum::body::Body;
 use axum::response::{IntoResponse as _, Response};
+use enfilade_gateway::Gateway;
 use enfilade_gateway::kms::Kms;
 use enfilade_gateway::search::{Requester, SearchRequest};
-use enfilade_gateway::{Gateway, GatewaySettings};
 use enfilade_host::parse;
 use enfilade_iam::Caller;
 use enfilade_meta::env::Env;
@@ -76,7 +76,7 @@ pub(in crate::api) async fn gateway(cluster: &Cluster) -> Result<Arc<Gateway>, A
     }
     admin.ready.get().ok_or(Starting)?;
     let start = || async {
-        let settings = GatewaySettings::new(&admin.credentials.user, &admin.credentials.password);
+        let settings = admin.gateway_settings();
         let (metadata, nodes) = (Arc::clone(&cluster.metadata), LocalNodes::default());
         let (registry, kms) = (Registry::new(), Kms::embedded(admin.keyring.clone()));
         Gateway::without_listener(

@@ -209,8 +209,8 @@ async fn admit(State(admin): State<Arc<Admin>>, request: Request) -> Reply<Admis
     // A change does not wait for a host that has not registered yet, which could thus miss it.
     if progress.phase.is_some() {
         return Err(AdminError::unavailable(
-            "the cluster is changing its token or TLS mode; join when `enfilade cluster tls \
-             status` shows no change in progress",
+            "the cluster is changing its token, root password or TLS mode; join when `enfilade \
+             cluster tls status` shows no change in progress",
         ));
     }
     let enclosures = &view.topology.enclosures;
@@ -220,11 +220,13 @@ async fn admit(State(admin): State<Arc<Admin>>, request: Request) -> Reply<Admis
         enclosure: one.id,
         address: one.meta_address.clone(),
     });
+    let root = cluster.admin.transport.root_credentials();
     tracing::info!(?peer, "admitted a host with a join token");
     Ok(Json(Admission {
         token: token.text(),
-        root_user: cluster.admin.credentials.user.clone(),
-        root_password: cluster.admin.credentials.password.clone(),
+        root_user: root.user,
+        root_password: root.password,
+        sets_audit: cluster.admin.security.settings().audit.is_some(),
         tls: progress.mode,
         metadata: metadata.collect(),
         chains: chains(&view.topology),

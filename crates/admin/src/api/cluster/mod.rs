@@ -6,6 +6,7 @@ pub(super) mod events;
 pub(crate) mod jobs;
 pub(super) mod join;
 pub(super) mod keyring;
+pub(super) mod security;
 pub(super) mod settings;
 pub(super) mod status;
 pub(super) mod upgrade;

@@ -5,10 +5,11 @@ use std::sync::Arc;
 
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
+use enfilade_crypto::tls::peer::Mode;
 use enfilade_host::credentials::Token;
 use enfilade_host::transport::policy::{self, Policy, Progress};
 use enfilade_meta::api::document::Documents;
-use enfilade_meta::env::Env;
+use enfilade_meta::env::{Env, spawn_blocking};
 use enfilade_placement::Topology;
 use http::Method;
 use serde::Deserialize;
@@ -136,7 +137,7 @@ async fn rotate_token(cluster: Cluster, Json(request): Json<RotateToken>) -> Rep
 }
 
 /// Begins or resumes a change of the transport policy. The processes carry it out.
-async fn change(
+pub(super) async fn change(
     cluster: &Cluster,
     decide: impl Fn(Policy, &Documents, &Topology) -> anyhow::Result<Policy>,
 ) -> Reply<Progress> {
@@ -166,10 +167,20 @@ async fn bootstrap(
         ));
     };
     let Json(request) = body?;
+    let mode = if request.plaintext_peers {
+        Mode::Off
+    } else {
+        Mode::Required
+    };
     bootstrap
         .begin(request)
         .await
         .map_err(AdminError::conflict)?;
+    let transport = admin.transport.clone();
+    let found = spawn_blocking(move || transport.found(mode)).await;
+    found
+        .map_err(AdminError::internal)?
+        .map_err(AdminError::internal)?;
     Ok(Json(json!({})))
 }
 

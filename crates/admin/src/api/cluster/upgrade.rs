@@ -1,7 +1,11 @@
 //! Feature levels: what each process supports, and raising the cluster's level (PROTOCOLS 10).
 
+use std::future::ready;
+use std::sync::Arc;
 use std::time::Duration;
 
+use enfilade_host::security::SecuritySettings;
+use enfilade_meta::api::document::Documents;
 use enfilade_meta::api::level::Level;
 use enfilade_meta::api::roles::{Role, RoleReport, SILENCE, behind};
 use enfilade_meta::api::root::{RootCommand, RootView};
@@ -27,17 +31,29 @@ pub(in crate::api) fn routes() -> Vec<Route> {
 }
 
 async fn show(cluster: Cluster) -> Reply<Upgrade> {
-    timeout(FACTS_TIMEOUT, levels(&cluster)).await?.map(Json)
+    let levels = timeout(FACTS_TIMEOUT, levels(&cluster));
+    let (levels, processes) = tokio::join!(levels, cluster.admin.directory.versions());
+    Ok(Json(Upgrade {
+        processes,
+        ..levels??
+    }))
 }
 
 async fn finish(cluster: Cluster) -> Reply<Upgrade> {
     let levels = timeout(FINISH_TIMEOUT, raise_level(&cluster)).await??;
-    Ok(Json(levels))
+    // The processes would soon follow by themselves, so the upgrade is done even if this fails.
+    let open = super::security::state(&cluster.admin)
+        .await
+        .is_ok_and(|state| state.open);
+    Ok(Json(Upgrade { open, ..levels }))
 }
 
 async fn levels(cluster: &Cluster) -> Result<Upgrade, AdminError> {
     let view = cluster.view().await?;
-    Ok(summarize(&view, &cluster.metadata.roles().await?))
+    Ok(Upgrade {
+        open: cluster.admin.security.settings().is_open,
+        ..summarize(&view, &cluster.metadata.roles().await?)
+    })
 }
 
 /// Raises the cluster to the newest level of any process. The root group refuses unless all
@@ -48,6 +64,15 @@ async fn raise_level(cluster: &Cluster) -> Result<Upgrade, AdminError> {
     let to = Level::new(before.newest).max(Level::NEWEST);
     if to.get() == before.level {
         return Ok(before);
+    }
+    if Level::new(before.level) < Level::FIFTH {
+        // At level 5, a cluster without settings is a new one, and refuses plaintext.
+        let keep_open = |documents: Arc<Documents>| {
+            let is_absent = documents.get(&SecuritySettings::key()).is_none();
+            let edit = is_absent.then(|| SecuritySettings::upgraded().edit(&documents));
+            ready(Ok((Vec::from_iter(edit), ())))
+        };
+        cluster.update(keep_open).await?;
     }
     cluster.submit(RootCommand::RaiseLevel { to }).await?;
     levels(cluster).await
@@ -75,6 +100,7 @@ fn summarize(view: &RootView, reports: &[RoleReport]) -> Upgrade {
         newest,
         behind: behind(view, reports, SILENCE, Level::new(newest)),
         roles: reports.iter().map(role).collect(),
+        ..Upgrade::default()
     }
 }
 

@@ -68,7 +68,7 @@ pub(super) fn routes() -> Routes {
 
 /// This process's gateway, if the connection may use it.
 pub(super) fn gateway(admin: &Admin, parts: &Parts) -> Result<Arc<Gateway>, AdminError> {
-    if admin.transport.certificate().is_some() && !client(parts).secure {
+    if admin.security.ingress.is_s3_https_only() && !client(parts).secure {
         let message = "the S3 gateway accepts only TLS: open the console with https://";
         return Err(AdminError::new(StatusCode::FORBIDDEN, message));
     }
@@ -191,7 +191,8 @@ async fn share(
         parameters,
     };
     let listener = *admin.s3.get().ok_or(Starting)?;
-    let endpoint = endpoint(listener, admin.transport.certificate().is_some(), &parts);
+    let tls = admin.security.ingress.suggests_https(client(&parts).secure);
+    let endpoint = endpoint(listener, tls, &parts);
     let url = endpoint + &resource.target().map_err(invalid)?;
     // A link ends with the credentials that signed it.
     let validity_s = user.validity_s(&admin)?.unwrap_or(u64::MAX);

@@ -303,8 +303,8 @@ pub(super) fn require_private_login(admin: &Admin, parts: &Parts) -> Result<(), 
         return Ok(());
     }
     Err(forbidden(
-        "cannot log in without TLS, because admin.basic_auth is false: configure a certificate and \
-         open the console with https://",
+        "cannot log in without TLS, because admin.basic_auth is false: open the \
+         console with https://",
     ))
 }
 

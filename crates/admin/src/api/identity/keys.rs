@@ -83,7 +83,7 @@ pub(super) fn issue(
 }
 
 pub(super) fn is_taken(transaction: &Transaction, admin: &Admin, id: &str) -> bool {
-    id == admin.credentials.user
+    admin.transport.root().has(id)
         || id == PEER_USER
         || transaction.directory.user_of_key(id).is_some()
 }

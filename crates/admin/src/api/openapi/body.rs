@@ -86,6 +86,10 @@ bodies! {
     model::events::EventList, model::service::BayLed, model::service::EnclosureList,
     model::service::LocateDrive, model::service::StopVerdict,
     tiering::Watermarks, traffic::Traffic, KeyFile, Progress, RotateToken, SwitchTls,
+    model::security::Authorities, model::security::Forced, model::security::RootPasswordChange,
+    model::security::RotateAuthority, model::security::SecurityChange,
+    model::security::SecurityState, model::security::SetCertificate,
+    model::security::SetRootPassword, model::security::SetVault,
     jobs::JobCosts, jobs::SetBudget,
     Account, Allowance, jobs::Job, jobs::AsideEntry, SearchRequest, Topology,
 }
@@ -151,6 +155,7 @@ impl<T: Payload> Payload for Result<T, AdminError> {
 impl<T> Payload for Param<T> {}
 impl<T> Payload for State<T> {}
 impl Payload for Cluster {}
+impl Payload for http::request::Parts {}
 impl Payload for RawBody {}
 impl Payload for Response {}
 impl Payload for Uri {}

@@ -24,7 +24,10 @@ async fn a_monitor_sees_users_and_buckets_but_no_keys() {
     let [admin, _] = processes(AdminAccess::default());
     let monitor = add_user(&admin, "watcher", Some("monitor")).await;
     let tenant = add_user(&admin, "tenant", None).await;
-    let (token, root) = (admin.transport.credentials(), admin.credentials.clone());
+    let (token, root) = (
+        admin.transport.credentials(),
+        admin.transport.root_credentials(),
+    );
     let callers = [
         None,
         Some(&tenant),

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use enfilade_gateway::Gateway;
 use enfilade_gateway::kms::Kms;
-use enfilade_gateway::{Gateway, GatewaySettings};
 use enfilade_host::credentials::RootCredentials;
 use enfilade_meta::env::Env;
 use enfilade_meta::testing::pace;
@@ -98,9 +98,8 @@ fn cluster() -> Arc<Admin> {
 async fn with_gateway() -> (Browser, Arc<Gateway>) {
     pace();
     let admin = cluster();
-    let RootCredentials { user, password } = &admin.credentials;
     let gateway = Gateway::with_keys(
-        GatewaySettings::new(user, password),
+        admin.gateway_settings(),
         Env::real(),
         Arc::clone(admin.metadata().unwrap()),
         Arc::new(MemoryNodes::new(
@@ -116,7 +115,7 @@ async fn with_gateway() -> (Browser, Arc<Gateway>) {
     gateway.view().refresh().await.unwrap();
     admin.gateway.set(Arc::downgrade(&gateway)).unwrap();
     admin.s3.set("0.0.0.0:9000".parse().unwrap()).unwrap();
-    let root = Browser::of(&admin, &admin.credentials).await;
+    let root = Browser::of(&admin, &admin.transport.root_credentials()).await;
     assert_eq!(root.s3("PUT bucket=photos", "").await.status, 200);
     (root, gateway)
 }
@@ -146,7 +145,7 @@ async fn a_session_lasts_from_login_to_logout_and_never_opens_the_basic_dialog()
     let mut browser = Browser::new(&admin);
     let wrong = RootCredentials {
         password: "wrong-password".to_owned(),
-        ..admin.credentials.clone()
+        ..admin.transport.root_credentials()
     };
     for refused in [
         browser.log_in(&wrong).await,
@@ -157,7 +156,7 @@ async fn a_session_lasts_from_login_to_logout_and_never_opens_the_basic_dialog()
         assert_eq!(refused.error(), 401);
         assert!(!refused.headers.contains_key("www-authenticate"));
     }
-    let login = browser.log_in(&admin.credentials).await;
+    let login = browser.log_in(&admin.transport.root_credentials()).await;
     let cookie = login.headers["set-cookie"].to_str().unwrap();
     assert!(cookie.ends_with("; HttpOnly; SameSite=Strict"), "{cookie}");
     let token = browser.send("GET /admin/v1/token", "").await;
@@ -193,7 +192,12 @@ async fn the_cookie_alone_allows_only_downloads() {
     }
     let mut form = Browser::new(&root.admin);
     form.csrf_token = None;
-    assert_eq!(form.log_in(&root.admin.credentials).await.error(), 403);
+    assert_eq!(
+        form.log_in(&root.admin.transport.root_credentials())
+            .await
+            .error(),
+        403
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -203,9 +207,15 @@ async fn without_basic_auth_a_login_needs_tls() {
         ..AdminAccess::default()
     });
     let mut browser = Browser::new(&admin);
-    assert_eq!(browser.log_in(&admin.credentials).await.error(), 403);
+    assert_eq!(
+        browser
+            .log_in(&admin.transport.root_credentials())
+            .await
+            .error(),
+        403
+    );
     browser.client.secure = true;
-    let login = browser.log_in(&admin.credentials).await;
+    let login = browser.log_in(&admin.transport.root_credentials()).await;
     let cookie = login.headers["set-cookie"].to_str().unwrap();
     assert!(cookie.starts_with("__Host-") && cookie.ends_with("; Secure"));
     assert_eq!(browser.send("GET /admin/v1/token", "").await.status, 200);
@@ -270,7 +280,7 @@ async fn an_idle_session_does_not_return_when_its_key_or_user_is_enabled_again()
 #[tokio::test(start_paused = true)]
 async fn a_flood_of_logins_ends_only_its_own_sessions() {
     let admin = cluster();
-    let root = Browser::of(&admin, &admin.credentials).await;
+    let root = Browser::of(&admin, &admin.transport.root_credentials()).await;
     let key = add_user(&admin, "alice", None).await;
     let first = Browser::of(&admin, &key).await;
     tokio::time::advance(std::time::Duration::from_secs(1)).await;
@@ -287,7 +297,7 @@ async fn failed_logins_delay_only_that_user_at_that_address() {
     let alice = add_user(&admin, "alice", None).await;
     let wrong = RootCredentials {
         password: "wrong-password".to_owned(),
-        ..admin.credentials.clone()
+        ..admin.transport.root_credentials()
     };
     let at = |peer: &str| {
         let mut browser = Browser::new(&admin);
@@ -295,7 +305,13 @@ async fn failed_logins_delay_only_that_user_at_that_address() {
         browser
     };
     let mut operator = at("192.0.2.1");
-    assert_eq!(operator.log_in(&admin.credentials).await.status, 200);
+    assert_eq!(
+        operator
+            .log_in(&admin.transport.root_credentials())
+            .await
+            .status,
+        200
+    );
     let mut answers = Vec::new();
     for _ in 0..30 {
         answers.push(at("192.0.2.1").log_in(&wrong).await);
@@ -306,7 +322,13 @@ async fn failed_logins_delay_only_that_user_at_that_address() {
     assert!((1..=6).contains(&wait.parse::<u64>().unwrap()), "{wait}");
     assert_eq!(operator.session().await.status, 200);
     assert_eq!(at("192.0.2.1").log_in(&alice).await.status, 200);
-    assert_eq!(at("192.0.2.2").log_in(&admin.credentials).await.status, 200);
+    assert_eq!(
+        at("192.0.2.2")
+            .log_in(&admin.transport.root_credentials())
+            .await
+            .status,
+        200
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -335,17 +357,20 @@ async fn finding_the_copies_of_an_object_needs_only_read_permissions() {
 #[tokio::test(start_paused = true)]
 async fn a_cookie_from_another_port_does_not_replace_the_session() {
     let admin = cluster();
-    let mut root = Browser::of(&admin, &admin.credentials).await;
+    let mut root = Browser::of(&admin, &admin.transport.root_credentials()).await;
     let other = Browser::of(&admin, &add_user(&admin, "alice", None).await).await;
     root.cookie = format!("{}; {}", other.cookie, root.cookie);
     let session = root.session().await.json();
-    assert_eq!(session["access_key"], admin.credentials.user);
+    assert_eq!(
+        session["access_key"],
+        admin.transport.root_credentials().user
+    );
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_web_page_cannot_use_cached_basic_credentials() {
     let admin = starting();
-    let RootCredentials { user, password } = &admin.credentials;
+    let RootCredentials { user, password } = &admin.transport.root_credentials();
     let pair = STANDARD.encode(format!("{user}:{password}"));
     for (origin, status) in [
         ("http://node1:9000", 403),
@@ -460,7 +485,7 @@ async fn a_share_link_points_at_the_s3_port_and_expires() {
 async fn a_process_without_a_gateway_says_so() {
     let admin = cluster();
     admin.ready.set(()).unwrap();
-    let root = Browser::of(&admin, &admin.credentials).await;
+    let root = Browser::of(&admin, &admin.transport.root_credentials()).await;
     let refused = root.s3("GET ", "").await;
     assert_eq!(refused.error(), 501);
     let session = root.session().await.json();

@@ -9,10 +9,13 @@ use enfilade_meta::env::Env;
 use enfilade_meta::testing::{check, pace, until};
 use enfilade_placement::{ChainId, ClusterId, EnclosureId, Profile};
 use hyper::Request;
-use prometheus::{IntCounterVec, Opts, Registry};
+use prometheus::{IntCounterVec, Opts};
 use serde_json::{Value, json};
 
-use super::{Admin, AdminAccess, AdminServer, as_root, bind, call, send, starting, starting_with};
+use super::{
+    Admin, AdminAccess, AdminServer, MetricsAccess, as_root, bind, call, send, starting,
+    starting_with, with_transport,
+};
 use crate::join::join;
 use crate::model::directory::ProcessRole;
 
@@ -51,8 +54,7 @@ pub(super) async fn run(peer: Option<&Admin>) -> Running {
     let listener = bind("a test", ([127, 0, 0, 1], 0).into()).await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let admin = if let Some(peer) = peer {
-        let (credentials, transport) = (peer.credentials.clone(), peer.transport.clone());
-        let admin = Admin::new(credentials, transport, peer.access, Registry::new());
+        let admin = with_transport(peer.transport.clone(), peer.access);
         let metadata = Arc::clone(peer.metadata().unwrap());
         assert!(admin.metadata.set(metadata).is_ok());
         admin.s3.set(listener.local_addr().unwrap()).unwrap();
@@ -78,7 +80,7 @@ pub(super) async fn run(peer: Option<&Admin>) -> Running {
 /// Polls a route until `accept` holds for its response.
 async fn poll(admin: &Arc<Admin>, line: &str, accept: impl Fn(&Value) -> bool) -> Value {
     until(&format!("{line} responds as expected"), async || {
-        let response = send(admin, Some(&admin.credentials), line, "").await;
+        let response = send(admin, Some(&admin.transport.root_credentials()), line, "").await;
         check(response.json(), &accept)
     })
     .await
@@ -91,14 +93,14 @@ pub(super) async fn targets(admin: &Arc<Admin>, count: usize) -> Value {
 
 #[tokio::test(start_paused = true)]
 async fn discovery_is_open_exactly_when_metrics_are_and_fails_without_a_topology() {
-    for (open_metrics, anonymous) in [(true, 503), (false, 401)] {
+    for (metrics, anonymous) in [(MetricsAccess::Loopback, 503), (MetricsAccess::Nobody, 401)] {
         let admin = starting_with(AdminAccess {
-            open_metrics,
-            open_health: !open_metrics,
+            metrics,
+            open_health: metrics == MetricsAccess::Nobody,
             ..AdminAccess::default()
         });
         assert_eq!(send(&admin, None, TARGETS, "").await.error(), anonymous);
-        let root = Some(&admin.credentials);
+        let root = Some(&admin.transport.root_credentials());
         assert_eq!(send(&admin, root, TARGETS, "").await.error(), 503);
     }
 }

@@ -15,7 +15,10 @@ use hyper::{HeaderMap, Method, Request, Response};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 
-use super::{Admin, AdminAccess, Received, as_root, call, send, starting, starting_with};
+use super::{
+    Admin, AdminAccess, MetricsAccess, Received, as_root, call, send, starting, starting_with,
+    with_transport,
+};
 use crate::signature::{Message, Signer};
 
 /// Two processes of one cluster.
@@ -92,8 +95,8 @@ async fn sign(admin: &Arc<Admin>, credentials: &RootCredentials, target: &str) -
 #[tokio::test(start_paused = true)]
 async fn a_signature_works_once_for_one_request_on_one_process() {
     let (admin, target) = (starting(), "/admin/v1/token?a");
-    let headers = sign(&admin, &admin.credentials, target).await;
-    assert!(!format!("{headers:?}").contains(&admin.credentials.password));
+    let headers = sign(&admin, &admin.transport.root_credentials(), target).await;
+    assert!(!format!("{headers:?}").contains(&admin.transport.root_credentials().password));
     for (line, body) in [
         ("POST /admin/v1/token?a", ""),
         ("GET /admin/v1/status?a", ""),
@@ -107,8 +110,7 @@ async fn a_signature_works_once_for_one_request_on_one_process() {
         );
     }
     let line = format!("GET {target}");
-    let (credentials, transport) = (admin.credentials.clone(), admin.transport.clone());
-    let restarted = Admin::new(credentials, transport, admin.access, admin.registry.clone());
+    let restarted = with_transport(admin.transport.clone(), admin.access);
     assert_eq!(
         with_headers(&restarted, &headers, &line, "").await.error(),
         401
@@ -117,7 +119,7 @@ async fn a_signature_works_once_for_one_request_on_one_process() {
     assert_eq!(with_headers(&admin, &headers, &line, "").await.error(), 401);
     let wrong = RootCredentials {
         password: "wrong".to_owned(),
-        ..admin.credentials.clone()
+        ..admin.transport.root_credentials()
     };
     let headers = sign(&admin, &wrong, target).await;
     assert_eq!(with_headers(&admin, &headers, &line, "").await.error(), 401);
@@ -136,7 +138,7 @@ async fn each_setting_closes_only_its_own_door() {
         ),
         (
             AdminAccess {
-                open_metrics: false,
+                metrics: MetricsAccess::Nobody,
                 ..open
             },
             [200, 401, 200],
@@ -155,7 +157,7 @@ async fn each_setting_closes_only_its_own_door() {
         let health = send(&admin, None, "GET /health/live", "").await.status;
         assert_eq!([basic, metrics, health], expected);
         for target in ["/admin/v1/token", "/metrics", "/health/live"] {
-            let headers = sign(&admin, &admin.credentials, target).await;
+            let headers = sign(&admin, &admin.transport.root_credentials(), target).await;
             assert_eq!(
                 with_headers(&admin, &headers, &format!("GET {target}"), "")
                     .await
@@ -176,7 +178,7 @@ async fn each_setting_closes_only_its_own_door() {
 #[tokio::test(start_paused = true)]
 async fn policies_decide_what_a_user_may_administer() {
     let access = AdminAccess {
-        open_metrics: false,
+        metrics: MetricsAccess::Nobody,
         ..AdminAccess::default()
     };
     let [first, second] = processes(access);
@@ -325,7 +327,7 @@ async fn a_refused_edit_names_its_cause_and_changes_nothing() {
             .revision()
     };
     let before = revision().await;
-    for (route, body, cause) in refused_edits(&admin.credentials.user, all) {
+    for (route, body, cause) in refused_edits(&admin.transport.root_credentials().user, all) {
         let error = post(&admin, route, body).await.json()["error"].to_string();
         assert!(error.contains(cause), "{route}: {error}");
     }

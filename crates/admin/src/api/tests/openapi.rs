@@ -110,7 +110,13 @@ async fn the_router_has_exactly_the_described_operations() {
     assert_eq!(routed.collect::<BTreeSet<_>>(), described);
     for (path, item) in paths {
         for method in ["GET", "POST"] {
-            let response = send(&admin, Some(&admin.credentials), &line(method, path), "").await;
+            let response = send(
+                &admin,
+                Some(&admin.transport.root_credentials()),
+                &line(method, path),
+                "",
+            )
+            .await;
             let is_routed = response.json()["error"] != AdminError::unknown_route().message;
             assert_eq!(
                 is_routed,

@@ -169,6 +169,9 @@ pub struct NasPorts {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct NasAddresses {
     pub processes: Vec<NasPorts>,
+    /// The cluster's certificate authorities, in PEM form.
+    #[serde(default)]
+    pub authorities: String,
     /// The admin addresses of the processes that did not respond.
     pub silent: Vec<String>,
 }

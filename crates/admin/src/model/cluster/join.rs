@@ -56,6 +56,9 @@ pub struct Admission {
     pub token: String,
     pub root_user: String,
     pub root_password: String,
+    /// Whether the cluster says if its processes keep an audit log.
+    #[serde(default)]
+    pub sets_audit: bool,
     /// The mode of mutual TLS in the cluster.
     pub tls: Mode,
     /// The replicas of the root group.

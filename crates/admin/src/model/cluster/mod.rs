@@ -10,3 +10,4 @@ pub mod jobs;
 pub mod join;
 pub mod keyring;
 pub(super) mod roles;
+pub mod security;

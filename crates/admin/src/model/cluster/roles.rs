@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use crate::model::directory::ProcessVersion;
 use crate::model::states::DeviceRoom;
 use crate::model::states::RoleKind;
 
@@ -44,6 +45,12 @@ pub struct Upgrade {
     pub behind: Vec<String>,
     /// The level that each role supports.
     pub roles: Vec<RoleLevel>,
+    /// The processes, with their addresses and builds.
+    #[serde(default)]
+    pub processes: Vec<ProcessVersion>,
+    /// Whether any host may use plaintext, and read metrics without credentials.
+    #[serde(default)]
+    pub open: bool,
 }
 
 /// The newest level that the process of a role supports.

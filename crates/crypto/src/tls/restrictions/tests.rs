@@ -14,8 +14,8 @@ use tokio_rustls::TlsConnector;
 use super::*;
 use crate::tls::client;
 use crate::tls::connector::{PeerConnection, PeerConnector};
+use crate::tls::files::CertificateFiles;
 use crate::tls::peer::{Mode, PeerTls, Protocol};
-use crate::tls::server::ServerTls;
 
 /// Runs the calling test again in a child, and checks that it passes. Returns `true` in the child.
 fn is_own_process() -> bool {
@@ -39,7 +39,7 @@ async fn serves(suite: SupportedCipherSuite) -> bool {
     let made = rcgen::generate_simple_self_signed(["s3.test".to_owned()]).unwrap();
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, made.cert.pem() + &made.signing_key.serialize_pem()).unwrap();
-    let server = ServerTls::load(file.path(), file.path()).unwrap();
+    let server = CertificateFiles::load(file.path(), file.path()).unwrap();
     let mut roots = RootCertStore::empty();
     roots.add(made.cert.der().clone()).unwrap();
     let offered = CryptoProvider {
@@ -51,8 +51,11 @@ async fn serves(suite: SupportedCipherSuite) -> bool {
     let client = Arc::new(client.with_root_certificates(roots).with_no_client_auth());
     let (near, far) = duplex(100_000);
     let client = TlsConnector::from(client).connect("s3.test".try_into().unwrap(), near);
-    assert!(!server.config().enable_secret_extraction);
-    let (client, server) = tokio::join!(client, TlsAcceptor::from(server.config()).accept(far));
+    assert!(!server.certificate().config().enable_secret_extraction);
+    let (client, server) = tokio::join!(
+        client,
+        TlsAcceptor::from(server.certificate().config()).accept(far)
+    );
     assert_eq!(client.is_ok(), server.is_ok());
     server.is_ok()
 }

@@ -19,7 +19,14 @@ done"#;
 fn runner(script: &str, change: impl FnOnce(&mut Program)) -> ProgramRunner {
     let command = ["sh", "-c", script].map(str::to_owned).to_vec();
     let types = Vec::new();
-    let mut program = Program::new("x".to_owned(), External { command, types });
+    let mut program = Program::new(
+        "x".to_owned(),
+        External {
+            command,
+            types,
+            network: false,
+        },
+    );
     change(&mut program);
     ProgramRunner::new(&Sandbox::in_process(Limits::extraction()), program)
 }

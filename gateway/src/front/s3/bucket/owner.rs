@@ -14,8 +14,7 @@ use crate::store::owner::account_of;
 pub(crate) fn is_named(backend: &Backend, bucket: &Bucket, name: &str) -> bool {
     let account = account_of(bucket);
     name == account
-        || (account == ROOT_ACCOUNT
-            && (name == bucket.owner || name == backend.settings.access_key))
+        || (account == ROOT_ACCOUNT && (name == bucket.owner || backend.settings.root.has(name)))
 }
 
 /// The `Owner` element for an account.
