@@ -4,7 +4,7 @@
 #   scripts/fuzz.sh [TARGET] [SECONDS]
 #
 # TARGET is policy, form, chunked, pack, nas, signature, expression, records, changes, tls,
-# tls-rustls, export or all (the default). Each runs for SECONDS (300).
+# tls-rustls, certificate, export or all (the default). Each runs for SECONDS (300).
 set -euo pipefail
 # shellcheck source=scripts/tools.sh
 source "$(dirname "${BASH_SOURCE[0]}")/tools.sh"
@@ -15,7 +15,8 @@ fail() {
   exit 2
 }
 
-targets=(policy form chunked pack nas signature expression records changes tls tls-rustls export)
+targets=(policy form chunked pack nas signature expression records changes tls tls-rustls
+  certificate export)
 seconds=${2:-300}
 if [ "${1:-all}" != all ]; then
   [ -f "tests/fuzz/targets/$1.rs" ] || fail "unknown target $1: use all or one of ${targets[*]}"
@@ -25,7 +26,7 @@ fi
 
 build=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 case ${1:-all} in
-  expression | records | changes | tls | tls-rustls | export)
+  expression | records | changes | tls | tls-rustls | certificate | export)
     selection=(--no-default-features --bin "$1")
     ;;
   *)

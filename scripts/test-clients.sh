@@ -117,7 +117,7 @@ packages=()
 for pair in smbd:samba smbclient:smbclient s3fs:s3fs fusermount3:fuse3 nfs-cat:libnfs-utils \
   mkfs.xfs:xfsprogs mkfs.ext4:e2fsprogs ip:iproute2 systemctl:systemd pgrep:procps \
   ganesha.nfsd:nfs-ganesha rsync:rsync setfacl:acl haproxy:haproxy samtools:samtools \
-  h5ls:hdf5-tools fio:fio; do
+  h5ls:hdf5-tools fio:fio tcpdump:tcpdump certutil:libnss3-tools; do
   PATH=$PATH:/usr/sbin command -v "${pair%:*}" >/dev/null || packages+=("${pair#*:}")
 done
 compgen -G '/usr/lib/*/ganesha/libfsalvfs.so*' >/dev/null || packages+=(nfs-ganesha-vfs)

@@ -38,8 +38,7 @@ pub fn main() -> ExitCode {
 
 fn run(command: Command) -> Result<()> {
     telemetry::init()?;
-    // A benchmark has no secrets, and a profiler must be able to attach to it.
-    if !matches!(command, Command::Bench(_)) {
+    if std::env::var_os("ENFILADE_DUMPABLE").is_none_or(|value| value != "1") {
         os::forbid_core_dumps().context("cannot switch core dumps off")?;
     }
     if let Command::Join(args) = &command {

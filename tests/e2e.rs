@@ -69,6 +69,8 @@ mod rot;
 mod rules;
 #[path = "e2e/saved_changes.rs"]
 mod saved_changes;
+#[path = "e2e/security.rs"]
+mod security;
 #[path = "e2e/splits.rs"]
 mod splits;
 #[path = "e2e/starts.rs"]

@@ -209,6 +209,8 @@ impl Cluster {
             .args(target.iter().flatten())
             .env("ENFILADE_ROOT_USER", &self.login.user)
             .env("ENFILADE_ROOT_PASSWORD", &self.login.password)
+            // Lets a user other than root read its file descriptors.
+            .env("ENFILADE_DUMPABLE", "1")
             .stdin(Stdio::null())
             .stdout(log.try_clone().context("the log of the cluster")?)
             .stderr(log)

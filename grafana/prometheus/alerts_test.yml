@@ -275,6 +275,44 @@ tests:
         alertname: EnfiladeClusterFillingUp
         exp_alerts: []
 
+  - name: EnfiladeCertificateExpiring fires and clears
+    interval: 1m
+    input_series:
+      - series: 'enfilade_admin_findings{job="enfilade",code="certificate_expiring"}'
+        values: "1x20 0x5"
+    alert_rule_test:
+      - eval_time: 11m
+        alertname: EnfiladeCertificateExpiring
+        exp_alerts:
+          - exp_labels: {severity: warning, job: enfilade}
+            exp_annotations:
+              summary: "a certificate for clients expires soon"
+              description: >-
+                `enfilade status` names it and its date. Replace it before then.
+              runbook_url: docs/operations/alerts.md#enfiladecertificateexpiring
+      - eval_time: 22m
+        alertname: EnfiladeCertificateExpiring
+        exp_alerts: []
+
+  - name: EnfiladeCertificateInvalid fires and clears
+    interval: 1m
+    input_series:
+      - series: 'enfilade_admin_findings{job="enfilade",code="certificate_invalid"}'
+        values: "1x20 0x5"
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: EnfiladeCertificateInvalid
+        exp_alerts:
+          - exp_labels: {severity: critical, job: enfilade}
+            exp_annotations:
+              summary: "clients refuse a certificate of the cluster"
+              description: >-
+                `enfilade status` names it and the cause.
+              runbook_url: docs/operations/alerts.md#enfiladecertificateinvalid
+      - eval_time: 22m
+        alertname: EnfiladeCertificateInvalid
+        exp_alerts: []
+
   - name: EnfiladeClusterFull fires and clears
     interval: 1m
     input_series:

@@ -56,8 +56,5 @@ def with_split(cluster: Servers, measure: Callable[[], dict[str, Any]]) -> dict[
         samples[part_of(symbol, in_kernel)][name] += 1
     # Without the permission, perf silently samples only user space.
     if not any(not name.startswith("unknown in") for name in samples[KERNEL]):
-        raise Failure(
-            "perf saw no kernel functions; run as root on the host, or set the sysctls "
-            "kernel.perf_event_paranoid=1 and kernel.kptr_restrict=0"
-        )
+        raise Failure("perf saw no kernel functions; run as root on the host")
     return {**run, "samples": samples}

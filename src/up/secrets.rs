@@ -16,13 +16,15 @@ use super::prepare::PreparedFolder;
 
 /// Validates the flags that override the cluster's settings, and changes nothing.
 pub(super) fn overrides(args: &UpArgs) -> Result<Overrides> {
-    let certificate = TlsConfig::from(&args.tls).load()?;
+    let tls = TlsConfig::from(&args.tls);
+    let certificate = tls.load()?;
     let kms = args.vault.config();
     kms.as_ref().map(KmsConfig::load).transpose()?;
     let is_local = args.s3.ip().is_loopback() && args.admin.ip().is_loopback();
     Ok(Overrides {
         access: args.access,
         certificate,
+        requires_tls: tls.required,
         plaintext_from: args.plaintext_from.clone(),
         trusted_proxies: args.trusted_proxies.clone(),
         domain: args.domain.clone(),

@@ -10,13 +10,16 @@ import ctypes
 import functools
 import json
 import os
+import random
 import re
 import shutil
 import signal
 import subprocess
 import tempfile
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
+from threading import Event
 from urllib.request import urlopen
 
 import boto3
@@ -74,8 +77,8 @@ class Host:
     def __init__(self, stack, folder, number, drives):
         self.name = f"jbof{number}"
         self.address = f"10.77.0.{number}"
-        self.s3 = f"http://{self.address}:9000"
-        self.admin = f"http://{self.address}:9001"
+        self.s3 = f"https://{self.address}:9000"
+        self.admin = f"https://{self.address}:9001"
         self.drives = [f"/mnt/nvme{slot}" for slot in range(drives)]
         self.folder = folder / self.name
         self.disks = self.folder / "disks"
@@ -165,14 +168,18 @@ class Host:
         assert done.returncode == 1, done.stdout + done.stderr
         return done.stderr
 
-    def launch(self, line):
-        """Starts a command, and does not wait for it."""
+    def launch(self, line, pasted=""):
+        """Starts a command with `pasted` as its input, and does not wait for it."""
         with (self.folder / "stdout").open("w") as out, (self.folder / "stderr").open("a") as err:
-            self.launched = subprocess.Popen(self.shell(f"exec {line}"), stdout=out, stderr=err)
+            self.launched = subprocess.Popen(
+                self.shell(f"exec {line}"), stdin=subprocess.PIPE, stdout=out, stderr=err
+            )
+        with self.launched.stdin as keyboard:
+            keyboard.write(pasted.encode())
 
-    def set_up(self, line):
+    def set_up(self, line, pasted=""):
         """Runs `cluster create` or `join`, and returns its output once the node runs."""
-        self.launch(line)
+        self.launch(line, pasted)
         stdout = self.folder / "stdout"
         if "--foreground" in line:
             wait_for(lambda: self.launched.poll() is not None or "running" in stdout.read_text())
@@ -200,7 +207,7 @@ class Host:
         """Waits until the node is ready for requests."""
 
         def is_ready():
-            with suppress(OSError), urlopen(f"{self.admin}/health/ready", timeout=10):
+            with suppress(OSError), urlopen(f"http://{self.address}:9001/health/ready", timeout=10):
                 return True
             return False
 
@@ -211,14 +218,37 @@ class Host:
 
     def keys(self):
         """Returns the root user and password."""
-        lines = self.path("/etc/enfilade/credentials").read_text().splitlines()
-        return tuple(line.split("=", 1)[1] for line in lines)
+        changed = self.path("/var/lib/enfilade/credentials")
+        file = changed if changed.exists() else self.path("/etc/enfilade/credentials")
+        return tuple(line.split("=", 1)[1] for line in file.read_text().splitlines())
 
-    def client(self, **config):
-        user, password = self.keys()
+    def save_authority(self):
+        """Saves the cluster's certificate authority for the clients of all hosts."""
+        file, draft = self.folder.with_name("enfilade-ca.crt"), self.folder / "ca.crt"
+        draft.write_text(self.run("enfilade security ca"))
+        return draft.replace(file)
+
+    def operate(self, line, keys=None):
+        """Runs a shell command outside the hosts, with the settings that `security ca` prints."""
+        authority, (user, password) = self.save_authority(), keys or self.keys()
+        exports = re.findall(r"^# +(export .*)$", authority.read_text(), re.MULTILINE)
+        env = {
+            "ENFILADE_ACCESS_KEY": user,
+            "ENFILADE_SECRET_KEY": password,
+            "AWS_ACCESS_KEY_ID": user,
+            "AWS_SECRET_ACCESS_KEY": password,
+            "AWS_DEFAULT_REGION": "us-east-1",
+        }
+        programs = ['enfilade() { "$ENFILADE" "$@"; }', 'aws() { command "$AWS" "$@"; }']
+        script = "\n".join(['cd "$0"', *programs, *exports, line])
+        return run("sh", "-ec", script, authority.parent, env=env)
+
+    def client(self, keys=None, **config):
+        user, password = keys or self.keys()
         return boto3.client(
             "s3",
             endpoint_url=self.s3,
+            verify=str(self.save_authority()),
             region_name="us-east-1",
             aws_access_key_id=user,
             aws_secret_access_key=password,
@@ -242,16 +272,23 @@ class Network:
         """Returns a new host that has created a cluster."""
         host = self.add_host(drives)
         output = host.set_up(f"{guide_command('enfilade cluster create')} {flags}")
-        self.token = re.search(r"enfilade join (\S+)", output)[1]
+        self.token = re.search(r"^ +(enfj\S+)$", output, re.MULTILINE)[1]
         return host
 
     def join_command(self, token=None):
-        return guide_command("enfilade join").replace("TOKEN", token or self.token)
+        """Returns the guide's command with the token as an argument."""
+        return guide_command("enfilade join").replace(" - ", f" {token or self.token} ")
 
     def join(self, flags="", drives=2, token=None):
         """Returns a new host that has joined the cluster."""
         host = self.add_host(drives)
-        host.set_up(f"{self.join_command(token)} {flags}")
+        host.set_up(f"{guide_command('enfilade join')} {flags}", f"{token or self.token}\n")
+        return host
+
+    def join_gateway(self):
+        """Returns a new host without drives that has joined the cluster."""
+        host = self.add_host(drives=0)
+        host.set_up("enfilade join - --gateway", f"{self.token}\n")
         return host
 
 
@@ -271,3 +308,47 @@ def start(folder):
         run("ip", "link", "add", "name", "switch", "up", "type", "bridge")
         run("ip", "address", "add", "10.77.0.254/24", "dev", "switch")
         yield Network(stack, folder)
+
+
+def has_settled(host, enclosures, replicas):
+    status = host.status()
+    groups = status["groups"]
+    return (
+        status["healthy"]
+        and [one["state"] for one in status["enclosures"]] == ["up"] * enclosures
+        and all(len(one["voters"]) == replicas and not one["moving_to"] for one in groups)
+    )
+
+
+def content(number):
+    return random.Random(number).randbytes([1000, 200_000, 1_500_000][number % 3])
+
+
+@contextmanager
+def verified_load(writer, reader, keys=None):
+    """Writes through one host and reads through another, without retries. Yields the keys."""
+    put, get = (host.client(keys, retries={"total_max_attempts": 1}) for host in (writer, reader))
+    put.create_bucket(Bucket="load")
+    written, stop = [], Event()
+
+    def work():
+        while not stop.wait(0.1):
+            if len(written) < 1000:
+                put.put_object(Bucket="load", Key=str(len(written)), Body=content(len(written)))
+                written.append(len(written))
+            for key in (written[-1], random.choice(written)):
+                assert get.get_object(Bucket="load", Key=str(key))["Body"].read() == content(key)
+
+    def advance(count):
+        goal = min(len(written) + count, 1000)
+        wait_for(lambda: worker.done() or len(written) >= goal)
+
+    with ThreadPoolExecutor(1) as pool:
+        worker = pool.submit(work)
+        try:
+            advance(30)
+            yield written
+            advance(30)
+        finally:
+            stop.set()
+        worker.result()

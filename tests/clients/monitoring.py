@@ -81,11 +81,18 @@ def start(folder, admin):
     assert shipped.count("127.0.0.1:9001") == 1
     (folder / "scrape.yml").write_text(shipped.replace("127.0.0.1:9001", admin))
     shutil.copy(GRAFANA / "prometheus/alerts.yml", folder)
+    with serve(folder, "scrape.yml") as prometheus:
+        yield prometheus
+
+
+@contextmanager
+def serve(folder, config):
+    """Runs Prometheus with a configuration file, and keeps its data in `folder`."""
     with socket.create_server(("127.0.0.1", 0)) as free:
         address = f"127.0.0.1:{free.getsockname()[1]}"
     command = [
         os.environ["PROMETHEUS"],
-        "--config.file=scrape.yml",
+        f"--config.file={config}",
         "--storage.tsdb.path=data",
         f"--web.listen-address={address}",
     ]

@@ -1,19 +1,16 @@
 """Deploys clusters from the package, under systemd, as the deployment guide says. Needs root."""
 
 import json
-import random
 import shutil
 import stat
 import time
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
 from pathlib import Path
-from threading import Event
 
 import hosts
 import pyarrow as pa
 import pytest
-from hosts import guide_command
+from hosts import content, guide_command, has_settled, verified_load
 from selecting import parquet, select
 
 from cluster import TIMEOUT, wait_for
@@ -50,50 +47,6 @@ def refused(host, line):
     error = host.fail(line)
     assert files(host) == before
     return error
-
-
-def has_settled(host, enclosures, replicas):
-    status = host.status()
-    groups = status["groups"]
-    return (
-        status["healthy"]
-        and [one["state"] for one in status["enclosures"]] == ["up"] * enclosures
-        and all(len(one["voters"]) == replicas and not one["moving_to"] for one in groups)
-    )
-
-
-def content(number):
-    return random.Random(number).randbytes([1000, 200_000, 1_500_000][number % 3])
-
-
-@contextmanager
-def verified_load(writer, reader):
-    """Writes through one host and reads through another, without retries. Yields the keys."""
-    put, get = (host.client(retries={"total_max_attempts": 1}) for host in (writer, reader))
-    put.create_bucket(Bucket="load")
-    written, stop = [], Event()
-
-    def work():
-        while not stop.wait(0.1):
-            if len(written) < 1000:
-                put.put_object(Bucket="load", Key=str(len(written)), Body=content(len(written)))
-                written.append(len(written))
-            for key in (written[-1], random.choice(written)):
-                assert get.get_object(Bucket="load", Key=str(key))["Body"].read() == content(key)
-
-    def advance(count):
-        goal = min(len(written) + count, 1000)
-        wait_for(lambda: worker.done() or len(written) >= goal)
-
-    with ThreadPoolExecutor(1) as pool:
-        worker = pool.submit(work)
-        try:
-            advance(30)
-            yield written
-            advance(30)
-        finally:
-            stop.set()
-        worker.result()
 
 
 def test_six_hosts_form_a_cluster_and_a_seventh_joins_under_load(network):
@@ -440,3 +393,22 @@ def test_a_host_that_loses_its_place_in_the_chain_says_so(network):
     slow.run("touch /run/go")
     assert slow.launched.wait(TIMEOUT) == 0
     assert "another enclosure joined behind enclosure 1" in (slow.folder / "stdout").read_text()
+
+
+def test_a_gateway_outlives_the_replica_that_it_joined_and_a_removed_node_stops(network):
+    first = network.create("--profile 2+1")
+    gateway = network.join_gateway()
+    second, *_ = [network.join() for _ in range(3)]
+    wait_for(lambda: has_settled(gateway, enclosures=4, replicas=3))
+    store(gateway)
+    second.run("enfilade enclosure drain 1")
+    wait_for(lambda: second.run("enfilade enclosure remove 1 >/dev/null 2>&1; echo $?") == "0\n")
+    wait_for(lambda: first.journal().count("was removed from the cluster") >= 1)
+    first.run("systemctl restart enfilade")
+    wait_for(lambda: first.journal().count("was removed from the cluster") >= 2)
+    first.power_cut()
+
+    gateway.run("systemctl stop enfilade")
+    start_service(gateway)
+    assert is_kept(gateway)
+    assert [one["id"] for one in gateway.status()["enclosures"]] == [2, 3, 4]

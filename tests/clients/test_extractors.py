@@ -168,7 +168,9 @@ def test_a_program_that_cannot_load_is_reported_and_retried(tmp_path):
 
 
 def test_requests_succeed_while_an_extractor_hangs_or_crashes(tmp_path):
-    hanging = tmp_path / "hanging"
+    # An extractor cannot create files in a folder above the cluster's.
+    hanging = tmp_path / "marks/hanging"
+    hanging.parent.mkdir()
     with start(tmp_path, alive("alive", OBEY, cpu="10m")) as server:
         s3 = server.client("s3", retries={"total_max_attempts": 1})
 
@@ -187,3 +189,23 @@ def test_requests_succeed_while_an_extractor_hangs_or_crashes(tmp_path):
         use("crash/", b"crash")
         cluster.wait_for(lambda: len(found(server, "external.alive.error IS NOT NULL")) == 10)
         cluster.wait_for(lambda: len(found(server, "external.alive.pid IS NOT NULL")) == 11)
+
+
+def test_an_extractor_reaches_neither_the_files_of_its_node_nor_the_network(tmp_path):
+    body = """\
+import socket
+def works(action):
+    try: return str(action() is not None)
+    except OSError: return "False"
+fields = dict(
+    token=works(lambda: open(data.decode() + "/data/token").read()),
+    parent=works(lambda: open(f"/proc/{os.getppid()}/environ").read()),
+    model=works(lambda: open(data.decode() + "/model").read()),
+    network=works(lambda: socket.socket(type=socket.SOCK_DGRAM)),
+)"""
+    (tmp_path / "model").touch()
+    with start(tmp_path, once("closed", body), once("online", body, network=True)) as server:
+        assert (tmp_path / "data/token").exists()
+        reached = extract(server, str(tmp_path))
+    closed = {"token": "False", "parent": "False", "model": "True", "network": "False"}
+    assert reached == {"closed": closed, "online": closed | {"network": "True"}}

@@ -12,12 +12,13 @@ def test_prometheus_follows_a_joining_host_and_the_loss_of_a_drive(tmp_path):
         for _ in range(5):
             network.join()
         wait_for(lambda: first.status()["healthy"])
-        with monitoring.start(tmp_path, first.admin.removeprefix("http://")) as prometheus:
+        first.operate(hosts.guide_command("enfilade monitoring"))
+        with monitoring.serve(tmp_path, "monitor/prometheus/prometheus.yml") as prometheus:
             wait_for(lambda: len(prometheus.enclosures()) == 6)
             seventh = network.join()
             wait_for(lambda: 7 in prometheus.enclosures())
             (target,) = prometheus.query('up{enclosure="7"}')
-            assert f"http://{target['instance']}" == seventh.admin
+            assert f"https://{target['instance']}" == seventh.admin
 
             wait_for(lambda: prometheus.query('enfilade_gateway_connections{enclosure="7"}'))
             for _, _, panel_query in monitoring.panel_queries():

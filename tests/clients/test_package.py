@@ -284,15 +284,19 @@ def test_compose_has_no_default_secret_and_publishes_on_loopback():
 def test_the_commands_of_the_containers_work_without_docker(machine, tarball, tmp_path):
     dockerfile = (ROOT / "Dockerfile").read_text().replace("\\\n", "")
     image = dict(re.findall(r"^([A-Z]+) (.*)$", dockerfile, re.MULTILINE))
-    command = json.loads(image["ENTRYPOINT"]) + json.loads(image["CMD"]) + SMALL
+    composed = compose(SECRETS)
+    command = json.loads(image["ENTRYPOINT"]) + composed["services"]["enfilade"]["command"] + SMALL
     health = json.loads(image["HEALTHCHECK"].split("CMD")[1])
     inside = f"cd {image['WORKDIR']}; exec {as_user(*image['USER'].split(':'))}"
 
     machine.install_tarball(tarball)
     machine.run(image["RUN"][image["RUN"].index("useradd") :])
-    machine.run("echo 127.0.0.1 enfilade >/etc/hosts")
+    # Like Docker's own addresses, that of the bridge is private, and is not loopback.
+    machine.run("echo 10.77.0.254 enfilade >/etc/hosts; mkdir /run/secrets")
+    for name, secret in composed["secrets"].items():
+        machine.path(f"/run/secrets/{name}").write_text(SECRETS[secret["environment"]])
     machine.copy(os.environ["PROMETHEUS"], "/usr/local/bin/prometheus")
-    for volume in compose(SECRETS)["services"]["prometheus"]["volumes"]:
+    for volume in composed["services"]["prometheus"]["volumes"]:
         if volume["type"] == "bind":
             machine.copy(volume["source"], volume["target"])
     machine.run(f"mount --bind {image['VOLUME']} {image['VOLUME']}; mount -o remount,bind,ro /")

@@ -29,6 +29,7 @@ class Site:
         self.server, self.stack, folder = server, stack, server.folder
         self.ca, cert, key = cluster.make_certificate(folder)
         (folder / "s3.pem").write_text(Path(cert).read_text() + Path(key).read_text())
+        (folder / "enfilade-ca.crt").write_text(server.admin("security", "ca"))
         self.address, *ports = free_addresses(5)
         self.gateways = [ports[:2], ports[2:]]
         self.processes = [self.start(number) for number in range(2)]

@@ -90,6 +90,8 @@ pub(crate) fn program(arguments: &[&str]) -> Command {
         .args(arguments)
         .env("ENFILADE_ROOT_USER", USER)
         .env("ENFILADE_ROOT_PASSWORD", PASSWORD)
+        // Lets a user other than root open its file descriptors.
+        .env("ENFILADE_DUMPABLE", "1")
         .env_remove("ENFILADE_ADMIN")
         .stdin(Stdio::null())
         .kill_on_drop(true);

@@ -25,7 +25,7 @@ use serde_json::{Value, json};
 use crate::cluster::{Cluster, PASSWORD, USER, bytes, client, program, run};
 
 /// Writes a self-signed certificate and its key; returns their paths.
-fn certificate(folder: &Path, name: &str) -> [String; 2] {
+pub(crate) fn certificate(folder: &Path, name: &str) -> [String; 2] {
     let made = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
     let files = [
         ("crt", made.cert.pem()),
@@ -39,7 +39,7 @@ fn certificate(folder: &Path, name: &str) -> [String; 2] {
 }
 
 /// Sends a request on a new connection that trusts `ca_file`.
-async fn send(
+pub(crate) async fn send(
     ca_file: Option<&str>,
     request: http::request::Builder,
     body: Vec<u8>,
@@ -49,7 +49,7 @@ async fn send(
     client.send(request, 8 << 20).await
 }
 
-async fn get(ca_file: &str, url: &str) -> Result<Response<Bytes>, HttpError> {
+pub(crate) async fn get(ca_file: &str, url: &str) -> Result<Response<Bytes>, HttpError> {
     send(Some(ca_file), Request::get(url), Vec::new()).await
 }
 
@@ -161,7 +161,7 @@ async fn processes_restricted_to_rustls_and_aes_256_work_with_an_unrestricted_on
     cluster.stop().await;
 }
 
-const SMALL: [&str; 7] = [
+pub(crate) const SMALL: [&str; 7] = [
     "--processes",
     "--enclosures",
     "4",
@@ -175,7 +175,7 @@ fn is_settled(status: &Value, mode: &str) -> bool {
     status["mode"] == mode && status["phase"].is_null()
 }
 
-async fn token(cluster: &Cluster, command: &[&str]) -> String {
+pub(crate) async fn token(cluster: &Cluster, command: &[&str]) -> String {
     let printed = cluster
         .admin(&[&["cluster", "token"], command].concat())
         .await;
@@ -220,7 +220,7 @@ async fn plaintext_access(cluster: &Cluster, token: &str) -> [bool; 3] {
 }
 
 /// Configures a gateway in a new folder; returns the file and a client of its S3 port.
-fn gateway(cluster: &Cluster, name: &str, token: &str) -> (PathBuf, Client) {
+pub(crate) fn gateway(cluster: &Cluster, name: &str, token: &str) -> (PathBuf, Client) {
     let [.., high, low] = std::process::id().to_be_bytes();
     let sockets = [(); 2].map(|()| std::net::TcpListener::bind(format!("127.{high}.{low}.9:0")));
     let [admin, s3] = sockets.map(|socket| socket.unwrap().local_addr().unwrap());
@@ -241,7 +241,7 @@ fn gateway(cluster: &Cluster, name: &str, token: &str) -> (PathBuf, Client) {
     (path, client(s3, USER, PASSWORD))
 }
 
-fn node(config: &Path) -> tokio::process::Command {
+pub(crate) fn node(config: &Path) -> tokio::process::Command {
     program(&["node", "--config", config.to_str().unwrap()])
 }
 
@@ -255,7 +255,7 @@ async fn write_and_read(s3: &Client, seed: u64) {
 }
 
 /// Runs `change` while a client writes through `s3`, and fails if any request does.
-async fn under_load<T>(s3: &Client, change: impl Future<Output = T>) -> T {
+pub(crate) async fn under_load<T>(s3: &Client, change: impl Future<Output = T>) -> T {
     let done = AtomicBool::new(false);
     let load = async {
         for seed in (0..).take_while(|_| !done.load(Ordering::Relaxed)) {

@@ -133,9 +133,17 @@ class Guest:
     def query(self, command):
         return json.loads(self.run(f"enfilade {command} --json"))
 
-    def get(self, path):
+    def keys(self):
+        """Returns the root user and password."""
+        lines = self.run("cat /etc/enfilade/credentials").splitlines()
+        return tuple(line.split("=", 1)[1] for line in lines)
+
+    def get(self, path, keys=None):
         """Returns a page of the admin port, or None if the request fails."""
         direct = build_opener(ProxyHandler({}))
+        if keys:
+            login = base64.b64encode(":".join(keys).encode()).decode()
+            direct.addheaders.append(("Authorization", f"Basic {login}"))
         with suppress(OSError), direct.open(self.admin + path, timeout=60) as response:
             return response.read().decode()
         return None
@@ -145,7 +153,7 @@ class Guest:
 
     def metric(self, name, *labels):
         """Returns the value of the only series that has these labels."""
-        lines = re.findall(rf"(?m)^enfilade_{name}[{{ ].*", self.get("/metrics"))
+        lines = re.findall(rf"(?m)^enfilade_{name}[{{ ].*", self.get("/metrics", self.keys()))
         (line,) = (line for line in lines if all(label in line for label in labels))
         return float(line.split()[-1])
 

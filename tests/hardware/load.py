@@ -20,8 +20,7 @@ def content(number):
 
 class Load:
     def __init__(self, guest):
-        lines = guest.run("cat /etc/enfilade/credentials").splitlines()
-        user, password = (line.split("=", 1)[1] for line in lines)
+        user, password = guest.keys()
         # Without retries, a single request that fails or stalls fails the test.
         config = Config(retries={"total_max_attempts": 1}, read_timeout=120, proxies={})
         self.s3 = boto3.client(

@@ -12,7 +12,7 @@ def test_objects_are_read_after_the_loss_of_a_drive(tmp_path):
         devices = " ".join(guest.device(serial) for serial in DRIVES)
         guest.run("mv /root/enfilade /usr/bin && touch /etc/fstab")
         create = f"enfilade cluster create --drives {devices} --format --address 10.0.2.15"
-        guest.run(f"{create} --foreground >/dev/console 2>&1 &")
+        guest.run(f"{create} --plaintext-from 10.0.2.2 --foreground >/dev/console 2>&1 &")
         guest.await_node()
         load = Load(guest)
         for _ in range(12):

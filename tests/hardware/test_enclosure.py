@@ -34,6 +34,7 @@ def guest(tmp_path_factory):
             guest.run("dpkg --install /root/enfilade.deb")
             # Small volumes soon reach a new drive.
             flags = "--format --address 10.0.2.15 --volume-target 1MiB"
+            flags += " --plaintext-from 10.0.2.2"
             guest.run(f"enfilade cluster create --drives '/dev/nvme[0-6]n1' {flags}")
             guest.run(f"echo '{DISCOVERY}' >/etc/nvme/discovery.conf")
             guest.run("/root/target.sh && nvme connect-all && udevadm settle && sync")

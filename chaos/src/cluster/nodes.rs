@@ -336,6 +336,8 @@ listen = "{s3}"
             .current_dir(&self.folder)
             .env("ENFILADE_ROOT_USER", &self.login.user)
             .env("ENFILADE_ROOT_PASSWORD", &self.login.password)
+            // Lets a user other than root read its file descriptors.
+            .env("ENFILADE_DUMPABLE", "1")
             .stdin(Stdio::null())
             .kill_on_drop(true);
         Ok(command)

@@ -28,6 +28,8 @@ const AGENT_LEN_MAX: usize = 48;
 pub struct Rules {
     /// Whether plaintext and metrics are served to any host, as they are after an upgrade.
     pub is_open: bool,
+    /// Whether the S3 port refuses all plaintext, also from loopback and while it is open.
+    pub is_s3_https_only: bool,
     /// The networks that are served in plaintext, besides loopback.
     pub plaintext_from: Vec<Network>,
     /// The proxies whose forwarding headers name the client.
@@ -116,14 +118,9 @@ impl Ingress {
         self.rules.store(Arc::new(rules));
     }
 
-    /// Whether the S3 port refuses all plaintext, as it does with a certificate of its own.
-    pub const fn is_s3_https_only(&self) -> bool {
-        self.tls.files().is_some()
-    }
-
     /// Whether a client of the admin port should be sent to the S3 port with https.
     pub fn suggests_https(&self, is_secure: bool) -> bool {
-        self.is_s3_https_only() || (is_secure && self.tls.is_available())
+        self.rules().is_s3_https_only || (is_secure && self.tls.is_available())
     }
 
     /// See [`proxy::forwarded`].

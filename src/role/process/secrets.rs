@@ -55,6 +55,7 @@ impl HostFacts {
         let overrides = Overrides {
             access: config.admin.access(),
             certificate: config.tls.load()?,
+            requires_tls: config.tls.required,
             plaintext_from: config.plaintext_from.clone(),
             trusted_proxies: config.trusted_proxies.clone(),
             domain: config.gateway.as_ref().and_then(|it| it.domain.clone()),

@@ -13,6 +13,7 @@ use tokio::io::{AsyncBufReadExt as _, BufReader};
 use super::archive::{Archive, Upload};
 use super::contents::{digest, md5, verify};
 use crate::cluster::{Cluster, bytes, program};
+use crate::security::close_upgraded;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_folder_of_version_1_survives_kills_while_its_level_rises_and_gains_every_feature() {
@@ -77,6 +78,7 @@ async fn finish_upgrade(archive: &Archive, cluster: &mut Cluster) {
     cluster.await_health(true).await;
     verify(cluster, archive).await;
     write(&cluster.client(), &archive.manifest.upload).await;
+    close_upgraded(cluster).await;
     cluster.stop().await;
 }
 

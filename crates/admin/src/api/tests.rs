@@ -12,6 +12,7 @@ mod inline;
 mod join;
 mod mistakes;
 mod openapi;
+mod plaintext;
 mod unreadable;
 
 use std::sync::Arc;

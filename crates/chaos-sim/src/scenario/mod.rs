@@ -20,6 +20,7 @@ mod ranges;
 mod recovery;
 mod retention;
 mod rewrites;
+mod security;
 mod settle;
 mod setup;
 mod transfers;

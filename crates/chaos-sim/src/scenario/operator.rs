@@ -29,11 +29,12 @@ const ONCE: [Item; 5] = [
     Item::Import,
     Item::Widen,
 ];
-const REPEATED: [Item; 8] = [
+const REPEATED: [Item; 9] = [
     Item::Split,
     Item::MoveReplica,
     Item::Merge,
     Item::RotateKeys,
+    Item::Security,
     Item::Classes,
     Item::TierMoves,
     Item::TierMoves,
@@ -59,6 +60,8 @@ pub(super) struct Agenda {
     pub(super) has_converted: bool,
     /// The notes of all tier audits.
     pub(super) sweep_notes: String,
+    /// Whether each change of the security settings was acknowledged, in order.
+    pub(super) security_changes: Vec<bool>,
 }
 
 impl Agenda {
@@ -220,6 +223,7 @@ impl Scenario {
             Item::RotateKeys => {
                 admin.post("keyring/rotate", json!({})).await?["active"].to_string()
             }
+            Item::Security => self.change_security(admin).await?,
             Item::Classes => {
                 let class =
                     json!({"class": self.pick(&[CLASS, "STANDARD"]), "all": self.chance(50)});

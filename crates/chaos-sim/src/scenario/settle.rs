@@ -66,6 +66,9 @@ impl Scenario {
                 .await?;
         }
         self.finish_drain().await?;
+        if self.plan.has(Item::Security) {
+            self.check_security().await?;
+        }
         if self.plan.has(Item::TierMoves) {
             self.check_copies().await?;
         }

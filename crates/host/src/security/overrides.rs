@@ -21,6 +21,7 @@ const LOOPBACK: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 pub struct Overrides {
     pub access: AdminAccess,
     pub certificate: Option<CertificateFiles>,
+    pub requires_tls: bool,
     pub plaintext_from: Vec<Network>,
     pub trusted_proxies: Vec<TrustedProxy>,
     pub domain: Option<String>,
@@ -66,6 +67,7 @@ impl Overrides {
     pub(super) fn rules(&self, cluster: &SecuritySettings) -> Rules {
         Rules {
             is_open: cluster.is_open,
+            is_s3_https_only: self.requires_tls || self.certificate.is_some(),
             plaintext_from: own_or(&self.plaintext_from, &cluster.plaintext_from),
             trusted_proxies: own_or(&self.trusted_proxies, &cluster.trusted_proxies),
             domain: self.domain.clone().or_else(|| cluster.domain.clone()),

@@ -152,3 +152,16 @@ fn the_stored_form_stays_readable() {
     let compact: String = text.split_whitespace().collect();
     assert_eq!(serde_json::to_string(&settings).unwrap(), compact);
 }
+
+#[tokio::test]
+async fn a_process_that_requires_tls_serves_no_plaintext_even_while_its_cluster_is_open() {
+    let folder = tempfile::tempdir().unwrap();
+    for requires_tls in [false, true] {
+        let overrides = Overrides {
+            requires_tls,
+            ..Overrides::default()
+        };
+        let rules = open(folder.path(), true, overrides).ingress.rules();
+        assert!(rules.is_open && rules.is_s3_https_only == requires_tls);
+    }
+}

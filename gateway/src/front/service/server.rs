@@ -157,7 +157,7 @@ impl Server {
     fn refusal(&self, connection: Client, client: Client, headers: &HeaderMap) -> Option<String> {
         let backend = self.layer.backend();
         let ingress = &backend.settings.ingress;
-        if !connection.secure && ingress.is_s3_https_only() {
+        if !connection.secure && ingress.rules().is_s3_https_only {
             return Some(HTTPS_ONLY.to_owned());
         }
         if client.secure {

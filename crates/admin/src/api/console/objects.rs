@@ -68,7 +68,7 @@ pub(super) fn routes() -> Routes {
 
 /// This process's gateway, if the connection may use it.
 pub(super) fn gateway(admin: &Admin, parts: &Parts) -> Result<Arc<Gateway>, AdminError> {
-    if admin.security.ingress.is_s3_https_only() && !client(parts).secure {
+    if admin.security.ingress.rules().is_s3_https_only && !client(parts).secure {
         let message = "the S3 gateway accepts only TLS: open the console with https://";
         return Err(AdminError::new(StatusCode::FORBIDDEN, message));
     }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use enfilade_gateway::Gateway;
+use enfilade_gateway::ingress::Rules;
 use enfilade_gateway::kms::Kms;
 use enfilade_host::credentials::RootCredentials;
 use enfilade_meta::env::Env;
@@ -447,6 +448,10 @@ async fn policies_see_the_address_and_the_transport_of_the_browser() {
     assert_eq!(post(&root.admin, "policies", policy).await.status, 200);
     let key = add_user(&root.admin, "alice", Some("office")).await;
     gateway.view().refresh().await.unwrap();
+    root.admin.security.ingress.set_rules(Rules {
+        plaintext_from: vec!["192.0.2.0/24".parse().unwrap()],
+        ..Rules::default()
+    });
     for (peer, secure, status, allowed) in [
         ("192.0.2.7", true, 200, json!(["s3:ListBucket"])),
         ("192.0.2.7", false, 403, json!([])),
