@@ -36,6 +36,8 @@ pub(crate) struct ProcessReport {
     clients: Vec<ExposedClient>,
     /// Whether it keeps an audit log; `None` if it serves no S3.
     audits: Option<bool>,
+    /// Whether it has `tls.required`; `None` if it serves no S3.
+    requires_tls: Option<bool>,
     /// A MAC of the root credentials, keyed by the cluster token.
     root: String,
 }
@@ -59,6 +61,7 @@ impl Admin {
             concerns: self.security.concerns(now()),
             clients: self.security.ingress.exposed(self.clock.wall_ms()),
             audits: self.s3.get().map(|_| self.security.audit.log().is_some()),
+            requires_tls: self.s3.get().map(|_| self.transport.requires_tls()),
             root: hex::encode(hmac_sha256(token.text().as_bytes(), root.as_bytes())),
         }
     }
@@ -88,7 +91,7 @@ impl Admin {
             findings.push(codes::PEERS_IN_PLAINTEXT.found(problem.to_owned()));
         }
         if Level::new(view.level) >= Level::FIFTH {
-            findings.extend(survey.unaudited());
+            findings.extend(survey.weaker_gateways());
             if self.security.settings().is_open {
                 findings.push(open_finding(&self.open_clients(&survey)));
             }
@@ -202,13 +205,52 @@ impl Survey {
         )))
     }
 
-    fn unaudited(&self) -> Option<Finding> {
-        let groups = self.group(|report| report.audits);
-        let without = groups.get(&false).filter(|_| groups.len() > 1)?;
-        Some(codes::SETTING_OVERRIDDEN.found(format!(
-            "at {}, no audit log is kept, although other gateways keep one: run `enfilade security \
-             set --audit on`",
-            some_of(without)
-        )))
+    /// The gateways that lack a protection which others have from their own configuration.
+    fn weaker_gateways(&self) -> impl Iterator<Item = Finding> {
+        let protections = [
+            (
+                self.group(|report| report.audits),
+                "no audit log is kept, although other gateways keep one: run `enfilade security \
+                 set --audit on`",
+            ),
+            (
+                self.group(|report| report.requires_tls),
+                "loopback and the named networks may use plaintext, although other gateways refuse \
+                 it: set `tls.required` on all gateways, or on none",
+            ),
+        ];
+        protections.into_iter().filter_map(|(groups, problem)| {
+            let without = groups.get(&false).filter(|_| groups.len() > 1)?;
+            let problem = format!("at {}, {problem}", some_of(without));
+            Some(codes::SETTING_OVERRIDDEN.found(problem))
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_gateway_is_named_only_if_another_has_a_protection_that_it_lacks() {
+        let problems = |all: &[Option<bool>]| {
+            let report = |(number, has): (usize, &Option<bool>)| ProcessReport {
+                address: format!("host{number}"),
+                concerns: Vec::new(),
+                clients: Vec::new(),
+                audits: *has,
+                requires_tls: has.map(|has| !has),
+                root: String::new(),
+            };
+            let survey = Survey {
+                reports: all.iter().enumerate().map(report).collect(),
+                silent: Vec::new(),
+            };
+            Vec::from_iter(survey.weaker_gateways().map(|it| it.problem))
+        };
+        assert!(problems(&[Some(true), Some(true), None]).is_empty());
+        let found = problems(&[Some(true), Some(false), None]);
+        assert!(found[0].starts_with("at host1, no audit log"), "{found:?}");
+        assert!(found[1].starts_with("at host0, loopback"), "{found:?}");
     }
 }
