@@ -403,9 +403,8 @@ def test_a_gateway_outlives_the_replica_that_it_joined_and_a_removed_node_stops(
     store(gateway)
     second.run("enfilade enclosure drain 1")
     wait_for(lambda: second.run("enfilade enclosure remove 1 >/dev/null 2>&1; echo $?") == "0\n")
-    wait_for(lambda: first.journal().count("was removed from the cluster") >= 1)
-    first.run("systemctl restart enfilade")
-    wait_for(lambda: first.journal().count("was removed from the cluster") >= 2)
+    wait_for(lambda: first.journal().count("was removed from the cluster") == 1)
+    wait_for(lambda: "permanently removed from the cluster" in first.journal())
     first.power_cut()
 
     gateway.run("systemctl stop enfilade")

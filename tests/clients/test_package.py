@@ -299,6 +299,10 @@ def test_the_commands_of_the_containers_work_without_docker(machine, tarball, tm
     for volume in composed["services"]["prometheus"]["volumes"]:
         if volume["type"] == "bind":
             machine.copy(volume["source"], volume["target"])
+    # Debian's Prometheus is older than the image's, and than `username_file`.
+    config = machine.path("/etc/prometheus/prometheus.yml")
+    user = machine.path(re.search(r"username_file: (.*)", config.read_text())[1]).read_text()
+    config.write_text(re.sub(r"username_file: .*", f"username: {user}", config.read_text()))
     machine.run(f"mount --bind {image['VOLUME']} {image['VOLUME']}; mount -o remount,bind,ro /")
 
     up = f"{inside} {shlex.join(command)}"

@@ -13,6 +13,7 @@ use landlock::{
     ABI, Access as _, AccessFs, CompatLevel, Compatible as _, PathBeneath, PathFd, Ruleset,
     RulesetAttr as _, RulesetCreatedAttr as _, RulesetError, Scope,
 };
+use rustix::thread::{CapabilitySet, CapabilitySets, capabilities, set_capabilities};
 use seccompiler::SeccompCmpArgLen::Dword;
 use seccompiler::{
     BpfProgram, SeccompAction, SeccompCmpOp, SeccompCondition, SeccompFilter, SeccompRule,
@@ -51,6 +52,7 @@ pub(super) fn enforce(program: &mut Command) -> io::Result<()> {
         }
     }
     hide(&hidden).map_err(io::Error::other)?;
+    drop_capabilities()?;
     let is_free = |folder: &&str| !hidden.iter().any(|path| path.starts_with(folder));
     let temporary = TEMPORARY.into_iter().find(is_free);
     program.envs(
@@ -63,6 +65,18 @@ pub(super) fn enforce(program: &mut Command) -> io::Result<()> {
         Some(_) => Ok(()),
         None => deny_network().map_err(io::Error::other),
     }
+}
+
+/// Root could otherwise read the node's environment in `/proc`, despite Landlock. It still reaches
+/// other users' files. `no_new_privs` keeps `exec` from restoring the rest.
+fn drop_capabilities() -> io::Result<()> {
+    let kept = capabilities(None)?.effective & CapabilitySet::DAC_OVERRIDE;
+    let sets = CapabilitySets {
+        effective: kept,
+        permitted: kept,
+        inheritable: CapabilitySet::empty(),
+    };
+    Ok(set_capabilities(None, sets)?)
 }
 
 fn hide(hidden: &BTreeSet<PathBuf>) -> Result<(), RulesetError> {

@@ -31,7 +31,7 @@ fn with_authority(keyring: &Keyring) -> SecuritySettings {
     settings
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn only_a_process_of_an_earlier_release_starts_open() {
     let folder = tempfile::tempdir().unwrap();
     let is_open = |has_run| {
@@ -51,7 +51,7 @@ async fn only_a_process_of_an_earlier_release_starts_open() {
     assert!(!is_open(false));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_restart_needs_no_quorum_and_a_restore_undoes_no_change() {
     let (folder, key) = (tempfile::tempdir().unwrap(), DataKey::generate());
     let first = open(folder.path(), false, Overrides::default());
@@ -153,7 +153,7 @@ fn the_stored_form_stays_readable() {
     assert_eq!(serde_json::to_string(&settings).unwrap(), compact);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_process_that_requires_tls_serves_no_plaintext_even_while_its_cluster_is_open() {
     let folder = tempfile::tempdir().unwrap();
     for requires_tls in [false, true] {

@@ -136,7 +136,7 @@ async fn vault_serves_named_keys_and_its_failures_are_retryable() {
     assert_unavailable(wrap(&kms, named("garbled")).await, "200 OK");
     assert_unavailable(
         Kms::embedded(keyring).unwrap_key(&encryption).await,
-        "--vault-address",
+        "enfilade security vault",
     );
     kms.set_vault_token("expired".into());
     assert_unavailable(kms.unwrap_key(&encryption).await, "permission denied");

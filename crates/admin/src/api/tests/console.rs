@@ -33,7 +33,10 @@ impl Browser {
     fn new(admin: &Arc<Admin>) -> Self {
         Self {
             admin: Arc::clone(admin),
-            client: Client::default(),
+            client: Client {
+                peer: Some([127, 0, 0, 1].into()),
+                secure: false,
+            },
             cookie: String::new(),
             csrf_token: Some("none".to_owned()),
         }
@@ -302,7 +305,7 @@ async fn failed_logins_delay_only_that_user_at_that_address() {
     };
     let at = |peer: &str| {
         let mut browser = Browser::new(&admin);
-        browser.client.peer = peer.parse().ok();
+        (browser.client.peer, browser.client.secure) = (peer.parse().ok(), true);
         browser
     };
     let mut operator = at("192.0.2.1");

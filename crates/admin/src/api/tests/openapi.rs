@@ -168,6 +168,8 @@ async fn the_described_permissions_are_enforced() {
                     "{line}: {error}"
                 );
             }
+            // This process has no master key.
+            None if path == "/ca" => assert_eq!(response.status, 409, "{line}: {error}"),
             None => assert_eq!(response.status, 400, "{line}: {error}"),
         }
         if action
@@ -193,7 +195,8 @@ async fn the_described_permissions_are_enforced() {
     }
     assert_eq!(
         unusual.join(", "),
-        "GET /directory, POST /explain, POST /nas/{name}/addresses, POST /nas/{name}/backup, \
+        "GET /ca, GET /directory, POST /explain, \
+         POST /nas/{name}/addresses, POST /nas/{name}/backup, \
          POST /nas/{name}/changes, POST /nas/{name}/detach, POST /nas/{name}/presence, \
          POST /objects/where, POST /plan/add, POST /plan/drain, \
          POST /plan/fail, POST /plan/remove, POST /plan/stop, GET /remotes, GET /remotes/{name}, \
@@ -202,8 +205,8 @@ async fn the_described_permissions_are_enforced() {
     assert_eq!(
         for_peers.join(" "),
         "/activity/local/requests /activity/local/top /backups /backups /directory /directory \
-         /keyring/exchange /local /local/events /local/locate /local/nas /local/traffic \
-         /local/version /restore/holdings"
+         /keyring/exchange /local /local/events /local/locate /local/nas \
+         /local/root-password /local/security /local/traffic /local/version /restore/holdings"
     );
 }
 
@@ -260,6 +263,7 @@ async fn the_responses_of_a_cluster_conform() {
     let folder = tempfile::tempdir().unwrap();
     populate(&admin, folder.path()).await;
     let job = post(&admin, "inline-moves", json!({})).await.json();
+    admin.follow().await.unwrap();
     let mut failed = Vec::new();
     for (_, path, _) in operations().iter().filter(|(method, ..)| method == "GET") {
         let name = match path.split('/').nth(1).unwrap() {
