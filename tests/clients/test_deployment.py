@@ -411,3 +411,22 @@ def test_a_gateway_outlives_the_replica_that_it_joined_and_a_removed_node_stops(
     start_service(gateway)
     assert is_kept(gateway)
     assert [one["id"] for one in gateway.status()["enclosures"]] == [2, 3, 4]
+
+
+def test_a_restore_and_a_rotation_revoke_all_join_tokens(network):
+    host, other = network.create("--profile 2+1", drives=3), network.add_host()
+
+    def tokens():
+        return json.loads(host.run("enfilade cluster token list --json"))
+
+    host.run("enfilade meta backup /root/backup")
+    host.run(f"enfilade cluster token revoke {tokens()[0]['id']}")
+    host.run("systemctl stop enfilade && rm -r /var/lib/enfilade/meta")
+    host.run("enfilade meta restore /root/backup --config /etc/enfilade/node.toml")
+    start_service(host)
+    finish = "enfilade meta restore finish --allow-lost-writes >/dev/null 2>&1; echo $?"
+    wait_for(lambda: host.run(finish) == "0\n")
+    assert "revoked" in refused(other, network.join_command())
+
+    host.run("enfilade cluster token join && enfilade cluster token rotate")
+    assert tokens() == []

@@ -37,6 +37,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The command gives up when a change makes no progress for this long; the change itself goes on.
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// The time without progress after which a command says what it waits for.
+const STALL_NOTICE: Duration = Duration::from_secs(5);
+
 /// The subcommands of `cluster` that call the admin API.
 #[derive(Debug, Subcommand)]
 pub enum ClusterCommand {
@@ -246,8 +249,12 @@ async fn change(args: &ChangeArgs, path: &str, request: &serde_json::Value) -> R
 
 /// Waits for the end of a change.
 async fn follow(client: &AdminClient, mut progress: Progress) -> Result<Progress> {
-    let mut changed = Instant::now();
+    let (mut changed, mut has_told) = (Instant::now(), false);
     while let Some(phase) = progress.phase {
+        if changed.elapsed() > STALL_NOTICE && !std::mem::replace(&mut has_told, true) {
+            let names = progress.waiting_for.join(", ");
+            eprintln!("the change is not complete yet: waiting for {names}");
+        }
         ensure!(
             changed.elapsed() < STALL_TIMEOUT,
             "the phase '{phase}' is still waiting for {}. The change continues when they respond; \

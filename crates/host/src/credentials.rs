@@ -55,7 +55,7 @@ impl RootCredentials {
         );
         ensure!(
             (8..=128).contains(&password.len()) && printable(&password),
-            "the root password must be 8 to 128 printable ASCII characters"
+            "the root password must be 8 to 128 printable ASCII characters, without spaces"
         );
         Ok(Self { user, password })
     }

@@ -91,7 +91,7 @@ impl Kms {
         self.changed.notify_one();
     }
 
-    /// Checks that Vault responds, and that the token may use the default key, if there is one.
+    /// Checks that Vault responds, accepts the token, and lets it use the default key.
     ///
     /// # Errors
     /// The cause of the failure.
@@ -102,7 +102,7 @@ impl Kms {
         vault.renew().await;
         vault.fault().map_or(Ok(()), Err)?;
         let Some(name) = vault.default_key() else {
-            return Ok(());
+            return vault.check_token().await;
         };
         let round_trip = async {
             let wrapped = vault.wrap(name, &[], &DataKey::generate()).await?;

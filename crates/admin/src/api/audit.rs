@@ -199,6 +199,8 @@ fn redact(value: &mut Value) {
             }
         }
         Value::Array(items) => items.iter_mut().for_each(redact),
+        // A PEM file may hold a key beside its certificates.
+        Value::String(text) if text.contains("PRIVATE KEY") => *value = "(secret)".into(),
         Value::String(text)
             if text.to_ascii_lowercase().starts_with("http") || text.contains('?') =>
         {
@@ -212,5 +214,24 @@ fn redact(value: &mut Value) {
 pub(super) fn omit(parts: &Parts) {
     if let Some(draft) = parts.extensions.get::<Draft>() {
         *draft.0.lock() = None;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_private_key_is_a_secret_in_any_field() {
+        let (public, key) = (
+            "-----BEGIN CERTIFICATE-----",
+            "-----BEGIN EC PRIVATE KEY-----",
+        );
+        let mut body = json!({"chain": format!("{public}\n{key}"), "all": [key], "ca_pem": public});
+        redact(&mut body);
+        let expected = json!({"chain": "(secret)", "all": ["(secret)"], "ca_pem": public});
+        assert_eq!(body, expected);
     }
 }

@@ -126,7 +126,8 @@ pub struct VaultArgs {
     /// Stops using Vault.
     #[arg(long, conflicts_with = "vault_address")]
     remove: bool,
-    /// Removes or replaces a Vault, although objects with its keys may become unreadable.
+    /// Removes or replaces a Vault, although objects with its keys may become unreadable, or drops
+    /// its --vault-key.
     #[arg(long)]
     force: bool,
     #[command(flatten)]

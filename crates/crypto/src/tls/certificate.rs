@@ -45,6 +45,8 @@ struct Link {
     issuer: Name,
     /// The host names and addresses.
     names: Vec<String>,
+    /// Whether its extended key usage, if it has one, includes servers.
+    is_for_servers: bool,
     /// In Unix seconds.
     not_before: i64,
     not_after: i64,
@@ -71,6 +73,7 @@ impl Link {
             subject: name(parsed.subject().to_string()),
             issuer: name(parsed.issuer().to_string()),
             names: Vec::new(),
+            is_for_servers: true,
             not_before: parsed.validity().not_before.timestamp(),
             not_after: parsed.validity().not_after.timestamp(),
         };
@@ -85,6 +88,7 @@ impl Link {
                 ParsedExtension::SubjectAlternativeName(all) => {
                     link.names = all.general_names.iter().filter_map(host).collect();
                 }
+                ParsedExtension::ExtendedKeyUsage(usage) => link.is_for_servers = usage.server_auth,
                 _ => {}
             }
         }
@@ -191,13 +195,16 @@ impl Certificate {
         Duration::from_secs(first.unwrap_or_default().try_into().unwrap_or_default())
     }
 
-    /// Checks its names, its dates and its issuers at the Unix time `now`.
+    /// Checks its names, its usage, its dates and its issuers at the Unix time `now`.
     ///
     /// # Errors
     /// The cause for which clients refuse it.
     pub fn check(&self, now: Duration) -> Result<(), String> {
         if self.names().is_empty() {
             return Err("it names no host: issue it with a subjectAltName".to_owned());
+        }
+        if !self.links[0].is_for_servers {
+            return Err("it is not for servers: issue it with the usage serverAuth".to_owned());
         }
         let (path, now) = (self.path(), now.as_secs().cast_signed());
         for (index, link) in path.iter().enumerate() {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use rcgen::{
     BasicConstraints, CertificateParams, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
-    KeyUsagePurpose,
+    KeyUsagePurpose, PKCS_ECDSA_P256_SHA256,
 };
 use time::OffsetDateTime;
 
@@ -85,7 +85,7 @@ fn generate_key() -> Result<KeyPair, TlsError> {
     if crate::key::SIMULATED_RANDOM.get().is_some() {
         return super::authority::key_from_seed(&crate::key::random());
     }
-    KeyPair::generate().map_err(TlsError::library)
+    KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(TlsError::library)
 }
 
 /// Stored authorities depend on this, so every release must derive the same name from a key.

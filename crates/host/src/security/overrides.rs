@@ -91,7 +91,7 @@ impl Overrides {
             let is_within = |some: &[T], all: &[T]| some.iter().all(|it| all.contains(it));
             !own.is_empty() && !(is_within(own, cluster) && is_within(cluster, own))
         }
-        let vault = |it: &KmsConfig| (it.address.clone(), it.mount.clone(), it.key.clone());
+        let vault = |it: &KmsConfig| (it.engine(), it.key.clone());
         let cluster_vault = cluster.vault.as_ref().map(|it| vault(&it.config));
         // Each with whether it differs, and whether the cluster has a value.
         let keys = [

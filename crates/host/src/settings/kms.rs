@@ -98,6 +98,15 @@ impl KmsConfig {
         Ok(VaultSettings { token, ..settings })
     }
 
+    fn mount(&self) -> &str {
+        self.mount.as_deref().unwrap_or("transit").trim_matches('/')
+    }
+
+    /// The URL of the transit engine, which is the same for all its spellings.
+    pub fn engine(&self) -> String {
+        format!("{}/v1/{}", self.address.trim_end_matches('/'), self.mount())
+    }
+
     /// The certificates in `ca_cert`; empty without that file.
     ///
     /// # Errors
@@ -127,7 +136,7 @@ impl KmsConfig {
         if crate::settings::tls::is_exposed(&uri) {
             tracing::warn!("the Vault address uses HTTP: keys cross the network unencrypted");
         }
-        let mount = self.mount.as_deref().unwrap_or("transit").trim_matches('/');
+        let mount = self.mount();
         let checked = mount.split('/').try_for_each(kms::check_name);
         checked.map_err(|_| {
             anyhow!("invalid --vault-mount (kms.mount) {mount:?}: use a path such as `transit`")

@@ -97,6 +97,20 @@ async fn start_vault() -> VaultSettings {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_check_refuses_a_wrong_token_with_and_without_a_default_key() {
+    for default_key in [None, Some("photos".to_owned())] {
+        let settings = VaultSettings {
+            default_key,
+            ..start_vault().await
+        };
+        let kms = Kms::vault(Keyring::ephemeral(), settings);
+        assert_eq!(kms.check_vault().await, Ok(()));
+        kms.set_vault_token("wrong".to_owned());
+        assert!(kms.check_vault().await.is_err());
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_keyring_serves_the_default_key_and_binds_the_context() {
     let kms = Kms::embedded(Keyring::ephemeral());
     wrap(&kms, KeySource::Cluster).await.unwrap();

@@ -253,6 +253,16 @@ impl Vault {
         third.map_or(pause, |third| third.min(pause))
     }
 
+    /// Checks the token without a key. A valid one may lack either permission, but hardly both.
+    pub(super) async fn check_token(&self) -> Result<(), String> {
+        for url in [self.renewal.clone(), format!("{}/decrypt/any", self.base)] {
+            if self.post(url, &json!({})).await?.0 != StatusCode::FORBIDDEN {
+                return Ok(());
+            }
+        }
+        Err("it refuses the token; check that it is current, and may decrypt".to_owned())
+    }
+
     /// The cause of its current failure.
     pub(super) fn fault(&self) -> Option<String> {
         self.faults.lock().cause().cloned()

@@ -141,6 +141,14 @@ async fn revoke(Param(id): Param<String>, cluster: Cluster) -> Reply<JoinTokenIn
         .map(Json)
 }
 
+pub(in crate::api) async fn revoke_all(cluster: &Cluster) -> Result<(), AdminError> {
+    let delete = |documents: &Documents| {
+        let keys = register::all(documents).map(|(id, _)| register::key(id));
+        Ok((keys.map(DocumentEdit::delete).collect(), ()))
+    };
+    cluster.update(|documents| ready(delete(&documents))).await
+}
+
 /// Counts a host among the users of a registered token, or refuses it.
 async fn count_use(
     cluster: &Cluster,

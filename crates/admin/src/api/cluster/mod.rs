@@ -4,7 +4,7 @@ pub(super) mod clock;
 pub(super) mod directory;
 pub(super) mod events;
 pub(crate) mod jobs;
-pub(super) mod join;
+pub(in crate::api) mod join;
 pub(super) mod keyring;
 pub(super) mod security;
 pub(super) mod settings;

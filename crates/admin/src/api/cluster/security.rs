@@ -64,7 +64,10 @@ pub(in crate::api) fn routes() -> Vec<Route> {
             .about("Removes that certificate (`security certificate --remove`)."),
         post("/security/vault", Write, set_vault)
             .about("Makes all processes use a Vault (`security vault`).")
-            .fails(409, "The cluster uses another Vault."),
+            .fails(
+                409,
+                "The cluster uses another Vault, or a key that is not repeated.",
+            ),
         post("/security/vault/remove", Write, remove_vault)
             .about("Removes that Vault (`security vault --remove`). It needs `force`."),
         post("/security/root-password", Write, set_root_password)
@@ -143,7 +146,8 @@ pub(super) async fn state(admin: &Arc<Admin>) -> Result<SecurityState, AdminErro
         vault: settings
             .vault
             .as_ref()
-            .map(|it| abridged(&it.config.address)),
+            .map(|it| abridged(&it.config.engine())),
+        vault_key: settings.vault.as_ref().and_then(|it| it.config.key.clone()),
         certificate: shared.map(|certificate| CertificateInfo {
             names: certificate.names().to_vec(),
             expires_ms: certificate.expiry().as_secs() * 1000,
@@ -335,6 +339,20 @@ fn keys_left_behind(verb: &str) -> AdminError {
     ))
 }
 
+/// Refuses what an operator who only replaces the token does not expect.
+fn check_successor(old: &KmsConfig, new: &KmsConfig) -> Result<(), AdminError> {
+    if old.engine() != new.engine() {
+        return Err(keys_left_behind("replace"));
+    }
+    match (&old.key, &new.key) {
+        (Some(key), None) => Err(AdminError::conflict(format!(
+            "cannot change the cluster's Vault: new SSE-S3 objects would no longer use its key \
+             {key:?}. Repeat --vault-key, or use --force"
+        ))),
+        _ => Ok(()),
+    }
+}
+
 async fn set_vault(cluster: Cluster, Json(request): Json<SetVault>) -> Reply<SecurityState> {
     require_level(&cluster).await?;
     let config = KmsConfig {
@@ -361,11 +379,8 @@ async fn set_vault(cluster: Cluster, Json(request): Json<SetVault>) -> Reply<Sec
         token,
     };
     change(&cluster, |settings| {
-        let place = |it: &StoredVault| (it.config.address.clone(), it.config.mount.clone());
         match settings.vault.replace(new.clone()) {
-            Some(old) if place(&old) != place(&new) && !request.force => {
-                Err(keys_left_behind("replace"))
-            }
+            Some(old) if !request.force => check_successor(&old.config, &new.config),
             _ => Ok(()),
         }
     })
@@ -433,4 +448,31 @@ async fn hand_over_password(
     }
     let found = admin.transport.password(&name).map(Json);
     found.ok_or_else(|| AdminError::not_found("this process does not hold that root password"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_new_token_neither_moves_the_vault_nor_drops_its_key() {
+        let config = |address: &str, mount: Option<&str>, key: Option<&str>| KmsConfig {
+            address: address.to_owned(),
+            token_file: None,
+            mount: mount.map(str::to_owned),
+            ca_cert: None,
+            key: key.map(str::to_owned),
+            proxy: None,
+        };
+        let old = config("https://vault", None, Some("a"));
+        for (new, is_accepted) in [
+            (config("https://vault/", Some("transit/"), Some("a")), true),
+            (config("https://vault", None, Some("b")), true),
+            (config("https://vault", None, None), false),
+            (config("https://vault", Some("other"), Some("a")), false),
+            (config("https://other", None, Some("a")), false),
+        ] {
+            assert_eq!(check_successor(&old, &new).is_ok(), is_accepted, "{new:?}");
+        }
+    }
 }

@@ -129,11 +129,13 @@ async fn switch_tls(cluster: Cluster, Json(request): Json<SwitchTls>) -> Reply<P
 
 async fn rotate_token(cluster: Cluster, Json(request): Json<RotateToken>) -> Reply<Progress> {
     let (admin, new) = (&cluster.admin, Token::generate(&Env::real()).credential);
-    change(&cluster, |policy, _, _| {
+    let begun = change(&cluster, |policy, _, _| {
         let old = admin.transport.token().credential;
         policy.rotate((&old, &new), &admin.keyring, request.force)
-    })
-    .await
+    });
+    let progress = begun.await?;
+    super::join::revoke_all(&cluster).await?;
+    Ok(progress)
 }
 
 /// Begins or resumes a change of the transport policy. The processes carry it out.

@@ -170,6 +170,10 @@ async fn finish(cluster: Cluster, Json(request): Json<FinishRequest>) -> Reply<R
     })?;
     let kept = undo::keep_undone(&cluster.admin.services()?).await;
     kept.map_err(AdminError::unavailable)?;
+    if view.is_recovering() {
+        // The backup may hold tokens that were revoked or used up later.
+        crate::api::cluster::join::revoke_all(&cluster).await?;
+    }
     if request.force && view.is_recovering() {
         // No node would ever report these as gone, so they would get new volumes.
         let facts = cluster

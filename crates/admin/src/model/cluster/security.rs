@@ -20,8 +20,10 @@ pub struct SecurityState {
     pub names: Vec<String>,
     /// Whether every process keeps an audit log; `null` leaves that to each.
     pub audit: Option<bool>,
-    /// The address of Vault.
+    /// The URL of Vault's transit engine.
     pub vault: Option<String>,
+    /// Its key for SSE-S3.
+    pub vault_key: Option<String>,
     /// The operator's certificate.
     pub certificate: Option<CertificateInfo>,
     /// The time at which a new authority takes over, in Unix milliseconds.

@@ -36,6 +36,7 @@ pub(super) fn state(state: &SecurityState) -> String {
         ("own certificate", list(certificate.as_slice())),
         ("audit log", audit.to_owned()),
         ("Vault", list(state.vault.as_slice())),
+        ("Vault key", list(state.vault_key.as_slice())),
     ];
     let next = state
         .next_authority_ms

@@ -156,3 +156,23 @@ fn files_that_were_joined_without_a_newline_keep_every_block() {
         assert_eq!(parsed.chain_pem(), whole, "{seam:?}");
     }
 }
+
+#[test]
+fn a_certificate_with_usages_must_be_for_servers() {
+    use rcgen::ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
+    for (usages, is_valid) in [
+        (vec![], true),
+        (vec![ClientAuth, ServerAuth], true),
+        (vec![ClientAuth], false),
+    ] {
+        let key = KeyPair::generate().unwrap();
+        let mut params = CertificateParams::new(["s3.test".to_owned()]).unwrap();
+        params.extended_key_usages = usages;
+        let pair = KeyPairPem {
+            chain: params.self_signed(&key).unwrap().pem(),
+            key: key.serialize_pem(),
+        };
+        let checked = Certificate::parse(&pair).unwrap().check(now());
+        assert_eq!(checked.is_ok(), is_valid, "{checked:?}");
+    }
+}
