@@ -217,10 +217,14 @@ def test_every_target_can_be_scraped_under_https(tmp_path, required):
     flags += ["--tls-required"] * required
     with cluster.start(tmp_path, *SMALL, *flags, ca=ca) as server:
         admin = server.url("admin")
-        expected = {("up", "https"), ("enclosure", "https" if required else "http")}
+        expected = {("up", "https"), ("enclosure", "https")}
 
         def schemes():
             return {(one["role"], one["__scheme__"]) for one in targets(admin, ca=ca).values()}
 
         wait_for(lambda: schemes() == expected)
+        if not required:
+            # The enclosures then have their certificates from the cluster's authority.
+            with open(ca, "a") as trusted:
+                trusted.write(server.admin("security", "ca"))
         assert scrape_all(admin, ca=ca) == 4

@@ -62,6 +62,14 @@ pub(crate) async fn close_upgraded(cluster: &Cluster) {
     set("set --trusted-proxy 127.0.0.1").await;
     let ca = save_authorities(cluster, "ca.crt").await;
     assert!(!accepted(cluster, &ca).await.contains(&false));
+    // A Prometheus that does not know the new authority must keep its plaintext targets.
+    let lists_https = async || {
+        let url = format!("https://{}/prometheus/targets", cluster.admin);
+        let targets = get(&ca, &url).await.unwrap();
+        assert_eq!(targets.status(), 200);
+        String::from_utf8_lossy(targets.body()).contains("\"https\"")
+    };
+    assert!(!lists_https().await);
     assert_eq!(through_proxy(cluster, "192.0.2.7", "http").await, OPEN);
     let warnings = cluster.status().await.warnings().to_string();
     assert!(warnings.contains("192.0.2.7"), "{warnings}");
@@ -70,6 +78,7 @@ pub(crate) async fn close_upgraded(cluster: &Cluster) {
 
     set("set --plaintext-from 192.0.2.0/24").await;
     set("close").await;
+    assert!(lists_https().await);
     assert_eq!(through_proxy(cluster, "192.0.2.7", "http").await, SERVED);
     assert_eq!(through_proxy(cluster, "10.0.0.1", "http").await, REFUSED);
     let warnings = cluster.status().await.warnings().to_string();

@@ -200,7 +200,13 @@ impl Directory {
     /// The announcement of this process, dated now.
     fn own(&self) -> Option<Announcement> {
         let admin = self.admin.upgrade()?;
-        let https = match admin.security.ingress.tls().is_available() {
+        let ingress = &admin.security.ingress;
+        // After an upgrade, Prometheus does not know the cluster's authority yet.
+        let is_trusted = match ingress.rules().is_open {
+            true => ingress.tls().files().is_some(),
+            false => ingress.tls().is_available(),
+        };
+        let https = match is_trusted {
             _ if admin.transport.requires_tls() => Https::Required,
             true => Https::Optional,
             false => Https::Off,

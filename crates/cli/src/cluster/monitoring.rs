@@ -94,7 +94,12 @@ pub(crate) async fn run(args: &MonitoringArgs) -> Result<()> {
         access["tls_config"] = json!({"ca_file": text(&std::path::absolute(file)?)?});
     }
     let config = prometheus.join("prometheus.yml");
-    let settings = scrape_config(&discovery_urls(first, &targets), &access);
+    let mut settings = scrape_config(&discovery_urls(first, &targets), &access);
+    if authority.is_some() {
+        // Until an upgraded cluster is closed, it lists most targets with http.
+        let https = json!({"target_label": "__scheme__", "replacement": "https"});
+        settings["scrape_configs"][0]["relabel_configs"] = json!([https]);
+    }
     write(&prometheus.join("alerts.yml"), ALERTS, Secrecy::Public)?;
     write(&config, &format!("{settings:#}\n"), Secrecy::Secret)?;
     provision(&grafana, &args.prometheus)?;
