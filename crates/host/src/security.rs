@@ -67,7 +67,7 @@ struct State {
     faults: Vec<String>,
 }
 
-/// What earlier calls have done.
+/// The results of earlier calls to [`Security::apply`].
 #[derive(Default)]
 struct Applied {
     /// The settings that are wholly in effect.

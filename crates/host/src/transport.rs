@@ -37,7 +37,7 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 /// The interval between such checks while the metadata service is unreachable.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
-/// What a process is started with.
+/// The startup configuration of a process.
 #[derive(Debug, Clone)]
 pub struct Configured {
     pub token: Token,

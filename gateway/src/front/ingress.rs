@@ -38,7 +38,7 @@ pub struct Rules {
     pub domain: Option<String>,
 }
 
-/// What a client does without protection.
+/// A kind of unprotected access by a client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Exposure {

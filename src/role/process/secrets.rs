@@ -12,7 +12,7 @@ use enfilade_host::transport::Configured;
 use super::NodeArgs;
 use crate::role::{log_folder, privacy};
 
-/// What a process knows of its host besides its configuration.
+/// The facts about a process's host that are not in its configuration.
 #[derive(Default)]
 pub(crate) struct HostFacts {
     /// Whether it is a child of `up`.

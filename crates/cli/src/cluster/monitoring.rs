@@ -67,7 +67,7 @@ pub(crate) async fn run(args: &MonitoringArgs) -> Result<()> {
     let (prometheus, grafana) = (folder.join("prometheus"), folder.join("grafana"));
     files::make_folder(&prometheus)?;
 
-    // What is open to this command may not be open to Prometheus, or not at other processes.
+    // Prometheus may need credentials although this command does not, as may other processes.
     let open = open.filter(|targets| authorities.is_empty() || is_local(client.url(), targets));
     let mut access = json!({});
     let (mut targets, user) = match open {

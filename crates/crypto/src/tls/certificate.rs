@@ -36,7 +36,7 @@ pub enum Unusable {
 pub struct Certificate {
     config: Arc<ServerConfig>,
     chain: Vec<CertificateDer<'static>>,
-    /// What each certificate of `chain` says.
+    /// The parsed fields of each certificate in `chain`.
     links: Vec<Link>,
 }
 

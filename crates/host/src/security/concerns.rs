@@ -1,4 +1,4 @@
-//! What a process has to report about its certificates and its settings.
+//! The problems that a process reports about its certificates and its settings.
 
 use std::time::{Duration, UNIX_EPOCH};
 

@@ -16,7 +16,7 @@ use crate::settings::kms::KmsConfig;
 /// The names by which a host reaches itself.
 const LOOPBACK: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 
-/// What `node.toml`, or the flags of `up`, say. An empty or absent value follows the cluster.
+/// The settings from `node.toml` or the flags of `up`. An empty value follows the cluster.
 #[derive(Debug, Clone, Default)]
 pub struct Overrides {
     pub access: AdminAccess,

@@ -28,7 +28,7 @@ pub struct SecurityState {
     pub certificate: Option<CertificateInfo>,
     /// The time at which a new authority takes over, in Unix milliseconds.
     pub next_authority_ms: Option<u64>,
-    /// Who has relied on `open` within the last day. A process forgets them when it restarts.
+    /// The clients that relied on `open` in the last day. A process forgets them when it restarts.
     pub clients: Vec<OpenClient>,
     /// The admin addresses of the processes that did not respond.
     pub silent: Vec<String>,
